@@ -48,6 +48,22 @@ pub fn words(bytes: &[u8]) {
     }
 }
 
+/// The rules of a border. What is read is written so that it is read the same again.
+pub fn policy(bytes: &[u8]) {
+    use model::policy::{Caller, Clients, Destinations, egress_addrs};
+    fn there_and_back<T: std::str::FromStr + std::fmt::Display + std::fmt::Debug + PartialEq>(text: &str) {
+        if let Ok(rule) = text.parse::<T>() {
+            assert_eq!(rule.to_string().parse::<T>().ok(), Some(rule));
+        }
+    }
+    let Ok(text) = std::str::from_utf8(bytes) else { return };
+    there_and_back::<Destinations>(text);
+    there_and_back::<Clients>(text);
+    there_and_back::<Caller>(text);
+    there_and_back::<model::PortSelector>(text);
+    let _ = egress_addrs(text);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -98,7 +98,8 @@ async fn start(
         starts: config.max_concurrent_starts.map_or_else(StartLimiter::by_cores, StartLimiter::new),
         listen_timeout: config.listen_timeout.into(),
         runtime: runtime.clone(),
-    })?;
+    })
+    .await?;
     engine.images().set_sharing(config.live.manager_access);
     runtime.files.retain(|id| engine.containers().watch(id).is_some()).await;
     for open in config.hosts.iter().filter(|l| l.is_open()) {

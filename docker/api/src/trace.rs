@@ -10,6 +10,9 @@ pub struct TraceRequest {
     pub from: String,
     /// As [`proto::parse::trace::Target`] reads it; may be empty for a published port.
     pub to: String,
+    /// For a published port: the address of a client, which is judged by the port's rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client: Option<std::net::IpAddr>,
 }
 
 /// The answer.

@@ -9,7 +9,7 @@ use proto::{
     rules::floating,
 };
 
-use super::{Api, idempotency::Attempt};
+use super::{Api, idempotency::Attempt, validate};
 use crate::{
     scheduler::constraint,
     store::{Command, State},
@@ -50,7 +50,10 @@ impl Api {
         key: &str,
     ) -> Result<pb::AddressReply, ApiError> {
         let addr = floating::address(key)?;
-        let plan = async { Ok((addr.to_string(), Command::RemoveAddress(addr))) };
+        let plan = async {
+            validate::policy::address_removal(&*self.fresh().await?, addr)?;
+            Ok((addr.to_string(), Command::RemoveAddress(addr)))
+        };
         self.once(attempt, plan).await.map(|_| pb::AddressReply::default())
     }
 }

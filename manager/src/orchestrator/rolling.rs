@@ -84,8 +84,10 @@ fn is_misplaced(task: &Task, service: &Service, node: Option<&Node>) -> bool {
 fn needs_other_ports(task: &Task, service: &Service) -> bool {
     let Some(allocation) = &task.allocation else { return false };
     let host = |ports: &[PortConfig]| {
+        // Nodes follow a change of the clients by themselves.
+        let bound = |port: &PortConfig| PortConfig { from: None, ..port.clone() };
         let mut ports: Vec<PortConfig> =
-            ports.iter().filter(|p| p.mode == PublishMode::Host).cloned().collect();
+            ports.iter().filter(|p| p.mode == PublishMode::Host).map(bound).collect();
         ports.sort();
         ports
     };

@@ -7,6 +7,7 @@
 use proto::model::{
     ClusterSpec, Grants, Level, MachineAccess, MeshOptions, NetworkDriver, NetworkSpec, NodeDescription,
     OPTION_VIP, PortConfig, Preference, Revision, SeccompProfile, ServiceSpec, TaskSpec, WIREGUARD_LABEL,
+    policy::{ALLOW_TO_LABEL, Caller, EGRESS_ADDRESS_LABEL, POLICY_LABEL, PUBLISH_FROM_LABEL, Ports},
 };
 
 use super::{
@@ -151,6 +152,11 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
         Command::RenewKeys { .. } => return Some(("renewals of keys", Level::KEY_RENEWAL)),
         Command::SetVpn(_) => return Some(WIREGUARD),
         Command::CreateMove(_) | Command::ChangeMove { .. } => return Some(VOLUME_MOVES),
+        Command::CreateService(service) if has_border(&service.spec) => return Some(BORDER),
+        Command::SetServiceSpec { spec, .. } if has_border(spec) => return Some(BORDER),
+        Command::SetClusterSpec { spec, .. } if spec.labels.contains_key(PUBLISH_FROM_LABEL) => {
+            return Some(BORDER);
+        }
         Command::SetClusterSpec { spec, .. }
             if spec.labels.get(WIREGUARD_LABEL).is_some_and(|value| value == "true") =>
         {
@@ -246,8 +252,16 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
 }
 
 pub(crate) const VOLUME_MOVES: (&str, Level) = ("moves of volumes", Level::VOLUME_MOVES);
+const BORDER: (&str, Level) = ("rules for clients, destinations and callers' ports", Level::BORDER);
 const WIREGUARD: (&str, Level) = ("swarms inside WireGuard", Level::VPN);
 const PREFERENCES: (&str, Level) = ("services that prefer near tasks", Level::ZONES);
+
+fn has_border(spec: &ServiceSpec) -> bool {
+    let has_ports = |caller: &Caller| matches!(caller, Caller::Service(_, Ports::Range(_)));
+    [ALLOW_TO_LABEL, EGRESS_ADDRESS_LABEL, POLICY_LABEL].iter().any(|key| spec.labels.contains_key(*key))
+        || spec.endpoint.ports.iter().any(|port| port.from.is_some())
+        || spec.endpoint.callers.iter().flatten().any(has_ports)
+}
 
 fn prefers_near_tasks(spec: &ServiceSpec) -> bool {
     Preference::of(&spec.labels).is_ok_and(|preference| preference != Preference::Any)

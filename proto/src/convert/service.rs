@@ -20,6 +20,7 @@ impl From<model::PortConfig> for pb::PortConfig {
             mode: m.mode.into(),
             host_ip: text(&m.host_ip),
             mesh: Some(m.mesh).filter(|mesh| *mesh != model::MeshOptions::default()).map(Into::into),
+            from: text(&m.from),
         }
     }
 }
@@ -38,6 +39,24 @@ impl TryFrom<pb::PortConfig> for model::PortConfig {
             mode: model::PublishMode::from_wire(p.mode)?,
             host_ip: parse_opt("host_ip", &p.host_ip)?,
             mesh: try_opt(p.mesh)?.unwrap_or_default(),
+            from: parse_opt("from", &p.from)?,
+        })
+    }
+}
+
+impl From<model::policy::SwarmPolicy> for pb::SwarmPolicy {
+    fn from(m: model::policy::SwarmPolicy) -> Self {
+        Self { default_clients: text(&m.default_clients), egress_addrs: texts(m.egress_addrs) }
+    }
+}
+
+impl TryFrom<pb::SwarmPolicy> for model::policy::SwarmPolicy {
+    type Error = Malformed;
+
+    fn try_from(p: pb::SwarmPolicy) -> Result<Self, Malformed> {
+        Ok(Self {
+            default_clients: parse_opt("default_clients", &p.default_clients)?,
+            egress_addrs: parse_all("egress_addrs", &p.egress_addrs)?.into_iter().collect(),
         })
     }
 }

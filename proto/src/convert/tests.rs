@@ -25,6 +25,7 @@ fn port() -> PortConfig {
         last_published: Some(8090),
         mode: PublishMode::Host,
         host_ip: Some([10, 0, 0, 1].into()),
+        from: "10.0.0.0/8,fd00::1".parse().ok(),
         mesh: MeshOptions {
             interface: "eth0".into(),
             constraint: Some("node.labels.edge!=no".parse().unwrap()),

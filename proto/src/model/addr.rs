@@ -128,6 +128,11 @@ impl Protocol {
         }
     }
 
+    /// The one with this number, if it has ports.
+    pub fn of_number(number: u8) -> Option<Self> {
+        [Self::Tcp, Self::Udp, Self::Sctp].into_iter().find(|protocol| protocol.number() == number)
+    }
+
     /// `tcp`, `udp` or `sctp`.
     pub const fn as_str(self) -> &'static str {
         match self {

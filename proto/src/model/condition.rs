@@ -196,6 +196,10 @@ codes! {
         "correct the name that the caller uses, or give the service that alias";
     PortUnreachable: "port-unreachable", "port-unreachable", Warning,
         "follow a connection: rnctl trace NODE:PORT";
+    EgressAddressMissing: "egress-address-missing", "egress-address-missing", Error,
+        "see why no node holds it: rnctl address inspect ADDRESS";
+    TooManyAddresses: "too-many-addresses", "too-many-addresses", Warning,
+        "nothing to do if the program looks the name up for each connection; otherwise allow the name's subnets too";
     DuplicateHostname: "duplicate-hostname", "duplicate-hostname", Warning,
         "give each machine a name of its own: hostnamectl hostname NAME";
     NoWireguardPath: "no-wireguard-path", "no-wireguard-path", Error,
@@ -246,6 +250,8 @@ codes! {
         "nothing to do if the program opens it on demand; otherwise see its log, or do not publish the port";
     PortRestricted: "port-restricted", "port-restricted", Info,
         "nothing to do if the port is meant for some clients only";
+    RefusedByRule: "refused-by-rule", "refused-by-rule", Info,
+        "nothing to do if that is what the rule is for; rnctl flows lists all";
     NoMatchingNode: "no-matching-node", "no-matching-node", Info,
         "nothing to do if the nodes get that label later; otherwise correct the constraint";
     NotChecked: "not-checked", "not-checked", Warning,

@@ -53,6 +53,8 @@ impl Level {
     pub const UPDATE_FAILURES: Self = Self::VOLUME_MOVES;
     /// A stack's service knows which of its settings were changed by hand.
     pub const MANUAL_CHANGES: Self = Self::VOLUME_MOVES;
+    /// Rules for clients, destinations and callers' ports, and egress addresses.
+    pub const BORDER: Self = Self::VOLUME_MOVES;
     /// That of the last release, at which a swarm begins that is held from the start.
     pub const PREVIOUS: Self = Self::VPN;
     /// The highest level that this version can do.

@@ -37,6 +37,7 @@ mod network;
 mod node;
 mod path;
 mod platform;
+pub mod policy;
 mod publish;
 mod restart;
 mod service;
@@ -103,7 +104,8 @@ pub use node::{
 };
 pub use path::{Change, ChangeKind, PathStat};
 pub use platform::go_arch;
-pub use publish::{Caller, MeshOptions, NodeLabel, PortOptions};
+pub use policy::Caller;
+pub use publish::{MeshOptions, NodeLabel, PUBLISH_LABEL, PortOptions, PortSelector};
 pub use restart::{RestartRule, restart_delay};
 pub use service::{
     EndpointMode, EndpointSpec, FOLLOW_VOLUMES, FailureAction, HAS_RUN, PortConfig, PublishMode,

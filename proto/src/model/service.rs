@@ -58,6 +58,8 @@ pub struct PortConfig {
     pub host_ip: Option<IpAddr>,
     /// Options of the routing mesh.
     pub mesh: MeshOptions,
+    /// Who may connect; none = those of the swarm's default.
+    pub from: Option<super::policy::Clients>,
 }
 
 impl PortConfig {

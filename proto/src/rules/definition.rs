@@ -24,6 +24,7 @@ pub fn check(definition: &Definition) -> Result<(), ApiError> {
     }
     let object = if name.is_empty() { "container".to_owned() } else { format!("container {name}") };
     check_networks(definition, &object)?;
+    rules::policy::container(&object, definition)?;
     rules::image(&object, &definition.spec.image)?;
     rules::container(&object, &definition.spec, definition.is_on_host_network())?;
     rules::shares(&object, &definition.spec.machine.shares, &definition.limits)?;

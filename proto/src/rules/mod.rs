@@ -14,6 +14,7 @@ mod machine;
 pub mod mount;
 pub mod names;
 pub mod network;
+pub mod policy;
 mod resources;
 pub mod sysctl;
 

@@ -23,6 +23,7 @@ pub mod login;
 pub mod network;
 pub mod node;
 pub mod plugin;
+pub mod policy;
 pub mod report;
 pub mod service;
 pub mod stack;

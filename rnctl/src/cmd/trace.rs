@@ -19,6 +19,9 @@ pub struct TraceArgs {
     /// A name or an address; without a port, the lowest on which it listens. Optional after a published port
     #[arg(value_name = "TO[:PORT]")]
     to: Option<String>,
+    /// For a published port: whether a client with this address may connect
+    #[arg(long, value_name = "ADDRESS")]
+    client: Option<std::net::IpAddr>,
     /// How to print the hops
     #[arg(long, value_enum, default_value = "text")]
     format: Format,
@@ -33,7 +36,7 @@ enum Format {
 /// `trace`.
 pub async fn run(rn: &Client, args: TraceArgs) -> Result<(), Failure> {
     rn.needs_rnd("\"trace\"")?;
-    let request = TraceRequest { from: args.from, to: args.to.unwrap_or_default() };
+    let request = TraceRequest { from: args.from, to: args.to.unwrap_or_default(), client: args.client };
     let trace: Trace = match rn.post(&["rn", "trace"]).body(&request).json().await {
         Err(failure) if failure.is_too_old() => {
             return Err(Failure::local(format!("the daemon at {} is too old for trace", rn.host()))

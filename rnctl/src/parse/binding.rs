@@ -20,7 +20,7 @@ pub fn bind(text: &str) -> Result<Vec<PortConfig>, String> {
         bound = vec![PortConfig { last_published: Some(last.published), ..first.clone() }];
     }
     if bound.iter().any(|port| port.mesh != MeshOptions::default()) {
-        return Err(format!("{text:?}: for containers, host_ip is the only option of a port"));
+        return Err(format!("{text:?}: for containers, from and host_ip are the only options of a port"));
     }
     let bind =
         |port: PortConfig| PortConfig { mode: PublishMode::Host, host_ip: host_ip.or(port.host_ip), ..port };

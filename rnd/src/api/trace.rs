@@ -15,7 +15,7 @@ use crate::{
 pub async fn run(State(swarm): State<Swarm>, Json(request): Json<TraceRequest>) -> Answer {
     let to = (!request.to.is_empty()).then(|| request.to.parse()).transpose()?;
     let directory = &directory::read(&swarm).await;
-    let seen = Tracer { swarm: &swarm, directory }.observe(request.from.parse()?, to).await?;
+    let seen = Tracer { swarm: &swarm, directory }.observe(request.from.parse()?, to, request.client).await?;
     let trace::Trace { arrived, hops } = explain(&seen, directory);
     json(&Trace { arrived, hops: hops.into_iter().map(hop).collect() })
 }

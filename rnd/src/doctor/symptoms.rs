@@ -57,7 +57,7 @@ async fn silent_ports(tracer: &Tracer<'_>, nodes: &[NodeFacts]) -> Vec<SilentPor
         if index >= MAX_TRACED_PORTS {
             return silent;
         }
-        let seen = tracer.published(silent.node.clone(), silent.port.port, Protocol::Tcp, None).await;
+        let seen = tracer.published(silent.node.clone(), silent.port.port, Protocol::Tcp, None, None).await;
         SilentPort { seen: seen.ok(), ..silent }
     });
     join_all(traced.collect::<Vec<_>>()).await

@@ -2,6 +2,8 @@
 
 mod queries;
 
+use std::net::IpAddr;
+
 use axum::extract::FromRef;
 use diagnosis::{
     Directory,
@@ -31,8 +33,17 @@ pub struct Tracer<'a> {
 
 impl Tracer<'_> {
     /// It is an error only if the trace cannot be made.
-    pub async fn observe(&self, from: Source, to: Option<Target>) -> Result<Observations, ApiError> {
+    pub async fn observe(
+        &self,
+        from: Source,
+        to: Option<Target>,
+        client: Option<IpAddr>,
+    ) -> Result<Observations, ApiError> {
         match (from, to) {
+            (Source::Workload(key), _) if client.is_some() => {
+                Err(ApiError::invalid(format!("a trace from {key} has no other client"))
+                    .help("--client is for a published port: rnctl trace --client ADDRESS NODE:PORT"))
+            }
             (Source::Workload(key), Some(to)) => {
                 let (client, workload, node) = self.find(&key)?;
                 self.workload(client, workload, node, to).await
@@ -42,7 +53,7 @@ impl Tracer<'_> {
                     .help(format!("rnctl trace {key} NAME[:PORT]")))
             }
             (Source::Published(node, port, protocol), to) => {
-                self.published(self.node(node).await?, port, protocol, to).await
+                self.published(self.node(node).await?, port, protocol, to, client).await
             }
         }
     }
@@ -98,12 +109,14 @@ impl Tracer<'_> {
         port: Port,
         protocol: Protocol,
         to: Option<Target>,
+        client: Option<IpAddr>,
     ) -> Result<Observations, ApiError> {
-        let route = self.ask(node.as_ref(), &RouteQuery::Published { port, protocol }).await?;
+        let route = self.ask(node.as_ref(), &RouteQuery::Published { port, protocol, client }).await?;
         let inspected = self.inspect(&route, protocol).await;
         let seen = Observations {
             node,
             to,
+            client_addr: client,
             port: Some(port),
             protocol,
             route,

@@ -48,8 +48,17 @@ pub trait Query: Serialize + Sync {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all_fields = "PascalCase")]
 pub enum RouteQuery {
-    Container { workload: WorkloadId, host: String },
-    Published { port: Port, protocol: Protocol },
+    Container {
+        workload: WorkloadId,
+        host: String,
+    },
+    Published {
+        port: Port,
+        protocol: Protocol,
+        /// The client that the user has asked about.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        client: Option<IpAddr>,
+    },
 }
 
 /// Where does a container listen?
@@ -115,16 +124,20 @@ impl Query for RouteQuery {
         let engine = &swarm.context.engine;
         let (source, host) = match self {
             Self::Container { workload, host } => (running(engine, workload).await?, host),
-            Self::Published { port, protocol } => {
-                return Ok(snapshot(swarm).await.route_of_port(*port, *protocol, address_of));
+            Self::Published { port, protocol, client } => {
+                let snapshot = snapshot(swarm).await;
+                let route = snapshot.route_of_port(*port, *protocol, address_of);
+                return Ok(snapshot.with_clients(route, (*protocol, *port), *client));
             }
         };
+        let route_to = async |addrs: &[IpAddr]| {
+            let snapshot = snapshot(swarm).await;
+            let route = snapshot
+                .with_egress(snapshot.route_of_container(&source, host, addrs), &engine.lookups(&source));
+            with_exit(engine, &source, route)
+        };
         if let Ok(addr) = host.parse() {
-            return Ok(with_exit(
-                engine,
-                &source,
-                snapshot(swarm).await.route_of_container(&source, host, &[addr]),
-            ));
+            return Ok(route_to(&[addr]).await);
         }
         let mut name = Route::default();
         match engine.look_up(&source, host) {
@@ -140,8 +153,7 @@ impl Query for RouteQuery {
         addrs.truncate(MAX_CONNECTIONS);
         let mut failing_calls = engine.failing_calls();
         failing_calls.retain(|call| call.caller == engine.subject_of(&source));
-        let route =
-            with_exit(engine, &source, snapshot(swarm).await.route_of_container(&source, host, &addrs));
+        let route = route_to(&addrs).await;
         Ok(Route { resolver, expansion, dead_end, failing_calls, ..route })
     }
 }

@@ -10,11 +10,13 @@
 //!   that do not answer, and `mentions` of names that cannot resolve. For the last three, a trace finds where the connection ends.
 //!   `settings` has the calls that fail without a handshake.
 //! * The checks within containers: those that are `running` and suffer, whose `health` check fails, or whose `requests` the API refuses.
+//! * The `border`: what rules have refused, and the [`remedy`] for it.
 //! * [`acknowledgements`]: findings that are meant.
 //! * [`trace`]: the way of one connection. [`relays`]: commands that cut nodes off.
 
 pub mod acknowledgements;
 mod barrier;
+mod border;
 mod calls;
 mod directory;
 mod docker;
@@ -33,6 +35,7 @@ mod parties;
 mod paths;
 mod published;
 pub mod relays;
+pub mod remedy;
 mod requests;
 mod running;
 mod services;
@@ -81,6 +84,7 @@ pub fn diagnose(nodes: &[NodeFacts], directory: &Directory, symptoms: &Symptoms)
         host::check(&names.of(node), node, directory, &mut findings);
         tasks::check_containers(&names.of(node), node, &mut findings);
         requests::check(node, directory, &mut findings);
+        border::check(node, directory, &mut findings);
         membership::check_node(node, names, &mut findings);
         if let Some(beside) = &node.docker {
             docker::check(&names.of(node), beside, directory, &mut findings);

@@ -59,6 +59,7 @@ pub fn port_probes(nodes: &[NodeFacts], directory: &Directory) -> Vec<PortProbe>
             node.id.as_ref().and_then(|id| directory.nodes.get(id)?.description.as_ref()?.advertise_addr);
         let advertised = advertised.filter(|_| nodes.len() > 1);
         let destination = |port: &PublishedPort| {
+            let advertised = advertised.filter(|_| !port.is_restricted);
             (port.clone(), (port.addr.or(advertised).unwrap_or(Ipv4Addr::LOCALHOST.into()), port.port).into())
         };
         let ports =

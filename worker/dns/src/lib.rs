@@ -8,6 +8,7 @@
 //! * [`links`]: the same for `--link` names, which only one container resolves. Pure.
 //! * [`server`]: the sockets, and which container asks through each. `hold`: when they are first read.
 //! * `unresolved`: the names that did not resolve. `shared`: those that had several addresses.
+//! * `outside`: what the rules for a container's way out take from questions and answers. Pure.
 //! * [`stub`]: the other side: looks a name up as a container's program does.
 //! * [`upstream`]: forwards questions, with a cache and limits per container.
 
@@ -22,6 +23,7 @@ pub mod fuzzing;
 mod health;
 mod hold;
 pub mod links;
+mod outside;
 mod resolv_conf;
 pub mod server;
 mod shared;

@@ -12,8 +12,13 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use hickory_proto::op::{Message, ResponseCode};
-use network::{desired::DnsPorts, flows::End, services::ServiceTable};
+use hickory_proto::op::{Message, Query, ResponseCode};
+use network::{
+    desired::DnsPorts,
+    egress::Lookups,
+    flows::{Crossing, End, Flows, Remote, Transport, Verdict},
+    services::ServiceTable,
+};
 use parking_lot::Mutex;
 use proto::model::{NetworkId, WorkloadId};
 use tokio::{
@@ -29,7 +34,7 @@ use super::{
     datagrams::{self, Batch, Datagram},
     hold::Hold,
     links::{self, LinkedName},
-    stub,
+    outside, stub,
     unresolved::{UnresolvedCause, UnresolvedNames},
     upstream::{Client, Forwarder, Inside},
 };
@@ -86,9 +91,25 @@ pub struct Requester {
     pub inside: Inside,
     /// Whether the host's name servers are used: not for a workload with internal networks only.
     pub forward: bool,
+    /// One of `servers` is on its own networks.
+    pub has_inner_server: bool,
+    /// Its rules for outside names, and the answers that it has got.
+    pub lookups: Lookups,
 }
 
 impl Requester {
+    fn may_ask_for(&self, query: &Query) -> bool {
+        let destinations = self.lookups.destinations();
+        destinations
+            .is_none_or(|all| outside::host_name(query.name()).is_some_and(|name| all.allows_name(&name)))
+    }
+
+    /// From where its servers are asked. A rule that let the workload reach an outside server would let it ask for any name.
+    fn asks_from(&self) -> Option<&Inside> {
+        let can_reach = || self.has_inner_server || self.lookups.destinations().is_none();
+        (!self.servers.is_empty() && can_reach()).then_some(&self.inside)
+    }
+
     /// Whether there is any server to forward to.
     fn asks(&self) -> bool {
         self.forward || !self.servers.is_empty()
@@ -123,6 +144,7 @@ pub struct Counts {
 /// The node's resolver. It runs on a thread of its own, since answers take microseconds and should neither wait for the
 /// daemon's other work nor wake several threads.
 pub struct DnsServer {
+    flows: Arc<Flows>,
     counts: Arc<Counts>,
     table: Arc<ArcSwap<ServiceTable>>,
     forwarder: Arc<Forwarder>,
@@ -134,13 +156,17 @@ pub struct DnsServer {
 
 impl DnsServer {
     /// A resolver for the current content of `table`. Fails if its thread cannot be started.
-    pub fn new(table: Arc<ArcSwap<ServiceTable>>, forwarder: Arc<Forwarder>) -> io::Result<Self> {
+    pub fn new(
+        table: Arc<ArcSwap<ServiceTable>>,
+        forwarder: Arc<Forwarder>,
+        flows: Arc<Flows>,
+    ) -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (thread, ended) = (runtime.handle().clone(), CancellationToken::new());
         let end = ended.clone().cancelled_owned();
         std::thread::Builder::new().name("dns".to_owned()).spawn(move || runtime.block_on(end))?;
         let (counts, attached, hold) = Default::default();
-        Ok(Self { counts, table, forwarder, attached, hold, thread, ended })
+        Ok(Self { flows, counts, table, forwarder, attached, hold, thread, ended })
     }
 
     /// The request counters.
@@ -169,6 +195,7 @@ impl DnsServer {
             old.stop.cancel();
         }
         let service = Service {
+            flows: self.flows.clone(),
             counts: self.counts.clone(),
             table: self.table.clone(),
             forwarder: self.forwarder.clone(),
@@ -220,6 +247,7 @@ impl Drop for DnsServer {
 
 #[derive(Clone)]
 struct Service {
+    flows: Arc<Flows>,
     counts: Arc<Counts>,
     table: Arc<ArcSwap<ServiceTable>>,
     forwarder: Arc<Forwarder>,
@@ -269,6 +297,16 @@ impl Service {
                     if answer::is_short(request) { ResponseCode::NXDomain } else { ResponseCode::ServFail };
                 Now::Reply(answer::reply(request, code))
             }
+            Answer::Forward if !requester.may_ask_for(query) => {
+                // A single label is more likely meant for a container than for the outside.
+                let cause = if answer::is_short(request) {
+                    UnresolvedCause::NotFound
+                } else {
+                    UnresolvedCause::NotAllowed
+                };
+                self.note_unresolved(&requester, request, cause);
+                Now::Reply(answer::reply(request, ResponseCode::NXDomain))
+            }
             Answer::Forward => Now::Forward,
         }
     }
@@ -316,7 +354,7 @@ impl Service {
 
     async fn later(&self, request: &Message) -> Message {
         let requester = self.sandbox.requester.load_full();
-        let inside = (!requester.servers.is_empty()).then_some(&requester.inside);
+        let inside = requester.asks_from();
         let servers = self.reachable(&requester);
         let forwarded = stub::for_upstream(request);
         let asked = self.forwarder.ask(&self.sandbox.client, &servers, inside, &forwarded);
@@ -330,9 +368,45 @@ impl Service {
             self.note_unresolved(&requester, request, cause);
         }
         match reply {
-            Some(reply) if !is_short || code != ResponseCode::ServFail => reply,
+            Some(reply) if !is_short || code != ResponseCode::ServFail => {
+                self.pass_on(&requester, request, reply).await
+            }
             _ => answer::reply(request, ResponseCode::NXDomain),
         }
+    }
+
+    /// Returns an upstream server's reply once the workload can reach the addresses in it.
+    async fn pass_on(&self, requester: &Requester, request: &Message, reply: Message) -> Message {
+        let Some(query) = request.queries.first() else { return reply };
+        let Some(name) = outside::host_name(query.name()) else { return reply };
+        if outside::has_other_records(query, &reply) {
+            self.note_lookup(requester, &name);
+        }
+        let addrs = outside::addresses(&reply);
+        if addrs.is_empty() || requester.lookups.try_note(&name, &addrs) {
+            return reply;
+        }
+        let lookups = requester.lookups.clone();
+        match tokio::task::spawn_blocking(move || lookups.allow(&name, &addrs)).await {
+            Ok(Ok(())) => return reply,
+            Ok(Err(error)) => tracing::warn!(%error, "cannot let a container reach the addresses of a name"),
+            // The daemon is ending.
+            Err(_) => {}
+        }
+        answer::reply(request, ResponseCode::ServFail)
+    }
+
+    fn note_lookup(&self, requester: &Requester, name: &str) {
+        let destinations = requester.lookups.policy().and_then(|policy| policy.destinations.clone());
+        let is_allowed = destinations.is_none_or(|all| all.allows_name(name));
+        let crossing = Crossing {
+            from: requester.caller.clone(),
+            to: End::Outside,
+            remote: Some(Remote::Name(name.to_owned())),
+            transport: Transport::Lookup,
+            verdict: if is_allowed { Verdict::Allowed } else { Verdict::Audited },
+        };
+        self.flows.cross(crossing, None, 1);
     }
 }
 

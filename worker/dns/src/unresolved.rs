@@ -27,6 +27,8 @@ pub enum UnresolvedCause {
     NoServer,
     /// It is on none of the caller's networks, and no name server has given an answer.
     ServerFailed,
+    /// It is on none of the caller's networks, and its `--allow-to` does not name it.
+    NotAllowed,
 }
 
 impl UnresolvedCause {
@@ -46,6 +48,7 @@ impl UnresolvedCause {
             Self::NoTask => "no-task",
             Self::NoServer => "no-server",
             Self::ServerFailed => "server-failed",
+            Self::NotAllowed => "not-allowed",
         }
     }
 }

@@ -18,11 +18,14 @@ struct server {
     __u32 word[4], port;
 };
 
+#define PEER_PORTS 8
+
 struct counts {
     __u32 of[OUTCOMES];
     // Samples, which are not part of the key, so that a scan of ports or of the Internet cannot fill the map.
-    __u32 ports[2]; // the server's, of the last connection that the container has made, and that it has accepted
+    __u32 own_port; // of the last connection that the container has accepted
     struct server last_failed;
+    __u32 peer_ports[PEER_PORTS]; // the first ones to which it has connected
 };
 
 // Allocated in advance: otherwise a burst of new pairs can find the kernel's cache of elements empty.
@@ -59,7 +62,17 @@ static __always_inline void add(struct counts *counts, const struct server *serv
     __sync_fetch_and_add(&counts->of[outcome], 1);
     if (outcome == WAS_REFUSED || outcome == HAS_FAILED)
         counts->last_failed = *server;
-    counts->ports[outcome == WAS_ACCEPTED] = server->port;
+    if (outcome == WAS_ACCEPTED) {
+        counts->own_port = server->port;
+        return;
+    }
+#pragma unroll
+    for (int i = 0; i < PEER_PORTS; i++) {
+        if (!counts->peer_ports[i])
+            counts->peer_ports[i] = server->port;
+        if (counts->peer_ports[i] == server->port)
+            return;
+    }
 }
 
 static __always_inline void count(void *ctx, const __u32 peer[4], const struct server *server, enum outcome outcome)

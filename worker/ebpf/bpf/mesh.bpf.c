@@ -18,6 +18,15 @@
 #define ENTRY4 mapped(htonl(0xa9fe4000))                                // 169.254.64.0/18
 #define ENTRY6 (struct address){{htonl(0xfd726e65), htonl(0x6e740000)}} // fd72:6e65:6e74::/114
 
+// Connections that leave the swarm at this node come from 241.0.0.0/8 or fd72:6e65:6772::/48 (`plan/egress_address.rs`). Their
+// destination is outside, even if a task here has the same address on `ingress`.
+static __always_inline int is_leaving(const struct ip *ip)
+{
+    if (ip->v4)
+        return htonl(ip->src.word[3]) >> 24 == 241;
+    return ip->src.word[0] == htonl(0xfd726e65) && htonl(ip->src.word[1]) >> 16 == 0x6772;
+}
+
 // The source of replies. A task can send anything from an entry address. As no node has this MAC, the other node neither
 // takes such a frame for a request here, nor lets it begin a flow in conntrack.
 #define REPLY_MAC (struct mac){{htons(0x0272), htons(0x6e00)}}
@@ -227,7 +236,7 @@ static __always_inline int to_task(struct __sk_buff *skb, int v4)
         return TC_ACT_UNSPEC;
     struct address dst = ip.dst;
     const struct task *task = bpf_map_lookup_elem(&rn_by_address, &dst);
-    if (!task || bpf_skb_load_bytes(skb, 0, &frame, sizeof frame))
+    if (!task || is_leaving(&ip) || bpf_skb_load_bytes(skb, 0, &frame, sizeof frame))
         return TC_ACT_UNSPEC;
     __u32 node = htons(frame.src.word[2]) & NODE_BITS;
     // A reply, or from a node in another part of a huge ingress network, which has no entry address here.
@@ -242,6 +251,9 @@ static __always_inline int to_bridge(struct __sk_buff *skb, struct task *task, c
 {
     struct mac dst;
     if (!task || ip->protocol != TCP || bpf_skb_load_bytes(skb, 0, &dst, sizeof dst) || !same_mac(dst, task->bridge_mac))
+        return TC_ACT_UNSPEC;
+    // The bridge's rules keep a restricted task from using other addresses.
+    if (!same_address(ip->src, task->gateway))
         return TC_ACT_UNSPEC;
     __u64 now = bpf_ktime_get_ns();
     if (now - task->switched_at > REMIND_BRIDGE_NS) {

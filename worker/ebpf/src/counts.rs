@@ -20,6 +20,7 @@ use crate::{
 const BPF_MAP_LOOKUP_AND_DELETE_BATCH: libc::c_int = 25;
 /// Elements per system call.
 const BATCH: usize = 256;
+pub const PEER_PORTS: usize = 8;
 
 /// The TCP connections between a container and one peer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -36,8 +37,9 @@ pub struct Counted {
     pub failed: u32,
     /// Established by the peer.
     pub accepted: u32,
-    /// Where the container has connected to last, and where it has accepted last; 0 if it has not.
-    pub peer_port: u16,
+    /// The first ports to which the container has connected, followed by zeros.
+    pub peer_ports: [u16; PEER_PORTS],
+    /// Where it has accepted last; 0 if it has not.
     pub own_port: u16,
     /// The destination of the last connection that was refused or has failed.
     pub last_failed: Option<SocketAddr>,
@@ -50,17 +52,18 @@ struct RawPair {
     peer: RawAddr,
 }
 
-/// Four outcomes, two ports, and the address and port of the last failure.
-type RawCounts = [u32; 11];
+/// Four outcomes, the container's port, the address and port of the last failure, and the peer's ports.
+type RawCounts = [u32; 10 + PEER_PORTS];
 
 impl From<RawCounts> for Counted {
     fn from(raw: RawCounts) -> Self {
-        let [opened, refused, failed, accepted, peer_port, own_port, addr @ .., failed_port] = raw;
+        let [opened, refused, failed, accepted, own_port, a, b, c, d, failed_port, peer_ports @ ..] = raw;
+        let addr = [a, b, c, d];
         let addr = std::net::Ipv6Addr::from(std::array::from_fn::<u8, 16, _>(|at| {
             addr[at / 4].to_ne_bytes()[at % 4]
         }));
         let last_failed = (failed_port != 0).then(|| (addr.to_canonical(), failed_port as u16).into());
-        let (peer_port, own_port) = (peer_port as u16, own_port as u16);
+        let (peer_ports, own_port) = (peer_ports.map(|port| port as u16), own_port as u16);
         Self {
             sandbox: None,
             peer: None,
@@ -68,7 +71,7 @@ impl From<RawCounts> for Counted {
             refused,
             failed,
             accepted,
-            peer_port,
+            peer_ports,
             own_port,
             last_failed,
         }

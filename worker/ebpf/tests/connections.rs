@@ -52,7 +52,7 @@ fn outcomes_are_told_apart(counter: &ConnectionCounter) {
     let with = |peer: &str| Counted {
         sandbox: Cookie::here().ok(),
         peer: peer.parse().ok(),
-        peer_port: 80,
+        peer_ports: [80, 0, 0, 0, 0, 0, 0, 0],
         own_port: 80,
         ..Counted::default()
     };
@@ -65,7 +65,7 @@ fn outcomes_are_told_apart(counter: &ConnectionCounter) {
             opened: 2,
             accepted: 2,
             refused: 1,
-            peer_port: 81,
+            peer_ports: [81, 0, 0, 0, 0, 0, 0, 0],
             last_failed: "10.9.0.1:81".parse().ok(),
             ..with("10.9.0.1")
         },

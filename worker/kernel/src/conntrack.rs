@@ -85,6 +85,16 @@ pub(super) fn udp_backends(ns: &Namespace) -> Result<BTreeSet<IpAddr>, Cause> {
     Ok(ns.netfilter().dump(all, |m| Ok(udp_backend(m.payload)))?.into_iter().collect())
 }
 
+/// The destinations of these sources' connections that have not ended.
+pub(super) fn connected_to(ns: &Namespace, sources: &BTreeSet<IpAddr>) -> Result<BTreeSet<IpAddr>, Cause> {
+    let destination = |payload: &[u8]| {
+        let orig = Tuple::read(attrs(payload, 4).find(|(kind, _)| *kind == CTA_TUPLE_ORIG)?.1);
+        orig.dst.filter(|_| orig.src.is_some_and(|src| sources.contains(&src)) && !is_closed(payload))
+    };
+    let all = Message::new(IPCTNL_MSG_CT_GET, 0, &[0; 4]);
+    Ok(ns.netfilter().dump(all, |m| Ok(destination(m.payload)))?.into_iter().collect())
+}
+
 fn udp_backend(payload: &[u8]) -> Option<IpAddr> {
     let tuple = |wanted| attrs(payload, 4).find(|(kind, _)| *kind == wanted).map(|(_, raw)| Tuple::read(raw));
     let (orig, reply) = (tuple(CTA_TUPLE_ORIG)?, tuple(CTA_TUPLE_REPLY)?);

@@ -22,6 +22,7 @@ pub fn netlink(bytes: &[u8]) {
         wireguard::netlink::read(m.payload);
         nft::read_any(m.payload);
         let _ = (super::counters::rule(m.payload), super::counters::ports(m.payload));
+        let _ = super::counters::flows(m.payload);
         super::packet_trace::Sightings::default().read("", m.payload);
         for (_, value) in attrs(m.payload, 4) {
             attrs(value, 0).for_each(drop);

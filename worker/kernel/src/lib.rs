@@ -55,6 +55,7 @@ mod nft;
 mod observe;
 pub mod observed;
 mod offload;
+pub mod owner;
 pub mod packet_trace;
 mod probe;
 pub mod probe_device;
@@ -110,6 +111,11 @@ pub trait Kernel: Send + Sync + 'static {
 
     /// The addresses to which a namespace has translated the UDP flows that it tracks.
     fn udp_backends(&self, _: &Ns) -> Result<BTreeSet<IpAddr>, KernelError> {
+        Ok(BTreeSet::new())
+    }
+
+    /// The addresses to which these sources have open connections through the host.
+    fn connected_to(&self, _: &BTreeSet<IpAddr>) -> Result<BTreeSet<IpAddr>, KernelError> {
         Ok(BTreeSet::new())
     }
 

@@ -29,7 +29,7 @@ use super::{
     netlink::{socket::Socket, wire::Message},
     netns,
     nft::{self, Template},
-    observe, probe, routing,
+    observe, owner, probe, routing,
     ruleset::{Family, Ruleset},
     step::Ns,
     sub_interface, sysctl, wireguard,
@@ -262,6 +262,10 @@ impl LinuxKernel {
     }
 
     fn replace_table(&self, ns: &Namespace, ruleset: &Ruleset) -> Result<(), Cause> {
+        if ruleset.is_owned() {
+            let compile = || owner::compile(ruleset).map(|template| self.keep_template(ruleset, template));
+            return self.template(ruleset).map_or_else(compile, Ok)?.apply(ns, ruleset);
+        }
         if let Some(template) = self.template(ruleset) {
             match template.apply(ns, ruleset) {
                 Ok(()) => return Ok(()),
@@ -273,14 +277,19 @@ impl LinuxKernel {
         nft::run(ns, &ruleset.script())?;
         nft::update_elements(ns, ruleset.family, &ruleset.table, &ruleset.beyond_script())?;
         if let Some(template) = Template::of(ns, ruleset)? {
-            let mut templates = self.templates.lock();
-            if templates.len() >= TEMPLATES {
-                templates.clear();
-            }
-            templates
-                .insert((ruleset.family, ruleset.table.clone(), ruleset.body.clone()), Arc::new(template));
+            self.keep_template(ruleset, template);
         }
         Ok(())
+    }
+
+    fn keep_template(&self, ruleset: &Ruleset, template: Template) -> Arc<Template> {
+        let (mut templates, template) = (self.templates.lock(), Arc::new(template));
+        if templates.len() >= TEMPLATES {
+            templates.clear();
+        }
+        templates
+            .insert((ruleset.family, ruleset.table.clone(), ruleset.body.clone()), Arc::clone(&template));
+        template
     }
 
     fn apply(&self, step: &Step) -> Result<(), Cause> {
@@ -387,6 +396,11 @@ impl Kernel for LinuxKernel {
     fn udp_backends(&self, ns: &Ns) -> Result<BTreeSet<IpAddr>, KernelError> {
         let listed = self.namespace(ns).and_then(|ns| conntrack::udp_backends(&ns));
         listed.map_err(|cause| cause.of("conntrack -L -p udp --dst-nat"))
+    }
+
+    fn connected_to(&self, sources: &BTreeSet<IpAddr>) -> Result<BTreeSet<IpAddr>, KernelError> {
+        let listed = self.namespace(&Ns::Host).and_then(|ns| conntrack::connected_to(&ns, sources));
+        listed.map_err(|cause| cause.of("conntrack -L"))
     }
 
     fn execute(&self, step: &Step) -> Result<(), KernelError> {

@@ -45,7 +45,7 @@ fn is_namespace(file: &File) -> io::Result<bool> {
 }
 
 /// Whether a namespace is mounted on this file.
-pub(super) fn exists(path: &Path) -> bool {
+pub fn exists(path: &Path) -> bool {
     nix::sys::statfs::statfs(path).is_ok_and(|found| found.filesystem_type().0 == NSFS_MAGIC)
 }
 

@@ -282,7 +282,14 @@ fn hash(text: &str) -> String {
     sum.as_ref().iter().take(8).map(|b| format!("{b:02x}")).collect()
 }
 
+/// The first line of a table that only its creator's socket can change or flush. See [`owner`](super::owner).
+pub const OWNED: &str = " flags owner\n";
+
 impl Ruleset {
+    pub(crate) fn is_owned(&self) -> bool {
+        self.body.starts_with(OWNED)
+    }
+
     /// The digest of the fixed part: 16 hexadecimal digits.
     pub fn digest(&self) -> String {
         hash(&accounting::without(&self.body))

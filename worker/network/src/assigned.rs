@@ -6,7 +6,7 @@ pub use gossip::Fence;
 use gossip::Roster;
 use proto::model::{
     Config, ConfigId, EndpointDigest, Network, NetworkId, Node, Secret, SecretId, ServiceId, ServiceOutline,
-    Task, TaskId,
+    Task, TaskId, policy::SwarmPolicy,
 };
 
 /// This node's assignments: everything that a worker needs to know about the cluster.
@@ -32,6 +32,8 @@ pub struct Assigned {
     pub digests: BTreeMap<NetworkId, EndpointDigest>,
     /// What gossip may not contradict; none from managers that are too old to send it.
     pub roster: Option<Roster>,
+    /// The rules that hold for all nodes.
+    pub policy: SwarmPolicy,
 }
 
 impl Assigned {
@@ -59,9 +61,11 @@ impl Assigned {
             configs: _,
             digests: _,
             roster: _,
+            policy,
         } = self;
         (1..*generation).contains(&earlier.generation)
             && (epoch, node, networks) == (&earlier.epoch, &earlier.node, &earlier.networks)
+            && *policy == earlier.policy
             && Arc::ptr_eq(services, &earlier.services)
             && self.has_tasks_of(earlier)
     }

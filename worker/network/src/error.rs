@@ -109,6 +109,9 @@ pub enum NetworkError {
     /// The request for this container's sandbox has outlived the membership.
     #[error("container {0} needs the swarm, which this node has left")]
     NoSwarm(String),
+    /// A rule of the workload cannot hold on one of its networks.
+    #[error(transparent)]
+    Policy(ApiError),
     /// This machine does not support the network's encryption.
     #[error("network {network} is encrypted, but this node cannot encrypt its traffic: {cause}")]
     Encrypted {
@@ -147,6 +150,7 @@ impl From<NetworkError> for ApiError {
     fn from(error: NetworkError) -> Self {
         let message = error.to_string();
         match error {
+            NetworkError::Policy(error) => error,
             NetworkError::NoNetwork(_) => Self::not_found(message),
             NetworkError::NoSwarm(_) | NetworkError::Stopping => Self::unavailable(message),
             NetworkError::Port(PortConflict { cause: ConflictCause::InUse(_), .. }) => {

@@ -94,6 +94,8 @@ impl World {
                 vxlan_members_only: true,
                 fast_path: true,
                 former_members: Default::default(),
+                policies: Default::default(),
+                default_clients: None,
             },
         };
         world.network("ingress", 4096, &["10.0.0.0/24", "fd00:1::/64"], true);

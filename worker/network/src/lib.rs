@@ -5,6 +5,7 @@
 //! * [`desired`]: the desired state, computed from assignments, gossip records and local facts. Pure.
 //! * [`plan`]: the steps from the observed state to the desired one, with one planner per kind of object. Pure.
 //! * [`reconciler`]: the loop that observes, plans and executes.
+//! * [`egress`]: containers' way out, which the resolver has a part in.
 //! * [`flows`]: who talks to whom, and what our rules drop.
 //! * [`keys`]: the keys for ESP-encrypted overlays.
 
@@ -14,6 +15,7 @@
 pub mod assigned;
 mod cursor;
 pub mod desired;
+pub mod egress;
 pub mod error;
 pub mod flows;
 pub mod keys;

@@ -11,8 +11,9 @@ use std::{
 
 use async_trait::async_trait;
 use dns::{DnsServer, DnsSockets, Inside, LinkedName, Requester};
+use futures::{StreamExt, stream::FuturesUnordered};
 use kernel::{
-    Ns,
+    LinuxKernel, Ns,
     connections::{Connections, Kind},
     listeners::{self, Listeners},
     netns,
@@ -20,13 +21,14 @@ use kernel::{
 use network::{
     assigned::Assigned,
     desired::netns_file,
+    egress::Lookups,
     flows::End,
     reconciler::{Adopted, Reconciler, SandboxInfo, SandboxRequest, Status},
 };
 use parking_lot::Mutex;
 use proto::model::{
     ContainerId, Endpoint, Network, NetworkDriver, NetworkId, Port, PortConfig, Protocol, Workload,
-    WorkloadId,
+    WorkloadId, policy::ALLOW_TO_LABEL,
 };
 use runtime::{Container, NameServers, Runtime};
 use tokio::{sync::watch, task::JoinHandle};
@@ -41,7 +43,8 @@ use crate::{
     tasks::{self, NetworkError, Sockets, TaskNetwork},
 };
 
-/// Name under which the shim keeps a sandbox's resolver sockets.
+/// Name under which the shim keeps a sandbox's resolver sockets. Before them, where earlier releases do not look, comes the socket
+/// that [owns](kernel::owner) the tables for containers' way out. Any container may get such rules while it runs.
 const PARKED: &str = "dns";
 /// Port of DNS servers.
 const DNS_PORT: u16 = 53;
@@ -55,6 +58,7 @@ pub struct DataPlane {
     networks: LocalNetworks,
     plugins: PluginNetworks,
     defaults: CurrentDefaults,
+    table_owner: Option<OwnedFd>,
     listeners: Option<Arc<ListenerWatch>>,
     /// Sandboxes that existed before this start of the daemon, until their supervisors ask for them.
     adopted: Mutex<HashMap<WorkloadId, Result<SandboxInfo, NetworkError>>>,
@@ -69,6 +73,29 @@ pub struct DataPlane {
 /// An error with the resolver's sockets.
 fn no_resolver(error: impl std::fmt::Display) -> NetworkError {
     NetworkError::Resolver(error.to_string())
+}
+
+/// Goes on with the socket that owns an earlier daemon's table, which the shims have kept.
+pub(crate) async fn reclaim_table(kernel: &LinuxKernel, table: &str, runtime: &dyn Runtime) {
+    if !kernel.is_owned_by_other(table) {
+        return;
+    }
+    let mut parked: FuturesUnordered<_> = runtime
+        .list()
+        .into_iter()
+        .map(async |container| runtime.unpark(&container.record.id, PARKED).await)
+        .collect();
+    while let Some(sockets) = parked.next().await {
+        if let Ok(Ok([owner, _, _])) = sockets.map(<[OwnedFd; 3]>::try_from)
+            && kernel.reclaim(table, owner)
+        {
+            return;
+        }
+    }
+    tracing::error!(
+        table,
+        "no container's shim has the socket that owns this table, so its rules cannot be changed"
+    );
 }
 
 impl DataPlane {
@@ -91,6 +118,7 @@ impl DataPlane {
             networks,
             plugins,
             defaults,
+            table_owner: None,
             listeners: None,
             adopted,
             unparked,
@@ -102,6 +130,11 @@ impl DataPlane {
     /// Uses the kernel's reports about listening sockets, if there are any.
     pub fn with_listener_watch(self, listeners: Option<Arc<ListenerWatch>>) -> Self {
         Self { listeners, ..self }
+    }
+
+    /// Lets containers' shims keep the socket that owns the tables for their way out.
+    pub fn with_table_owner(self, socket: OwnedFd) -> Self {
+        Self { table_owner: Some(socket), ..self }
     }
 
     /// Gives a task further endpoints, from its sandbox's next change on.
@@ -270,7 +303,14 @@ impl DataPlane {
                 .map(|link| LinkedName { network: endpoint.network.clone(), link: link.clone() })
         });
         let ns = Ns::Path(info.netns.clone());
+        let own = info.interfaces.iter().filter(|interface| interface.network.is_some());
+        let subnets =
+            own.flat_map(|i| i.addrs.iter().map(|own| own.subnet()).chain(i.routes.iter().copied()));
+        let is_inner =
+            |server: &IpAddr| server.is_loopback() || subnets.clone().any(|subnet| subnet.contains(server));
         Requester {
+            has_inner_server: servers.iter().any(is_inner),
+            lookups: self.lookups(&workload.id),
             caller: End::of(workload),
             networks: info.networks.clone(),
             links: links.collect(),
@@ -280,6 +320,10 @@ impl DataPlane {
         }
     }
 
+    pub(crate) fn lookups(&self, workload: &WorkloadId) -> Lookups {
+        self.reconciler.egress().lookups(workload)
+    }
+
     /// The network settings for the container in a sandbox.
     fn network(&self, workload: &Workload, info: &SandboxInfo) -> TaskNetwork {
         // Addresses on the gateway bridge only identify a workload that has no others.
@@ -287,9 +331,11 @@ impl DataPlane {
         let own: Vec<Arc<Network>> =
             workload.endpoints.iter().filter_map(|endpoint| self.networks.get(&endpoint.network)).collect();
         let is_nameless = |network: &Arc<Network>| matches!(&network.spec.driver, NetworkDriver::Bridge(options) if options.is_default);
-        // The default bridge has no DNS for names, so containers on it alone do not need our resolver.
-        let nameless =
-            !own.is_empty() && own.len() == workload.endpoints.len() && own.iter().all(is_nameless);
+        // The default bridge has no DNS for names, so containers on it alone do not need our resolver, unless rules are about names.
+        let nameless = !own.is_empty()
+            && own.len() == workload.endpoints.len()
+            && own.iter().all(is_nameless)
+            && !workload.spec.labels.contains_key(ALLOW_TO_LABEL);
         let name_servers = match nameless {
             true => NameServers::Machine { ipv6: own.iter().any(|network| network.spec.ipv6) },
             false => NameServers::Resolver,
@@ -360,10 +406,11 @@ impl tasks::Network for DataPlane {
     async fn created(&self, workload: &Arc<Workload>, container: &ContainerId) {
         let sockets = self.unparked.lock().remove(&workload.id);
         let Some(DnsSockets { udp, tcp }) = sockets else { return };
-        let fds = vec![OwnedFd::from(udp), OwnedFd::from(tcp)];
+        let owner = self.table_owner.as_ref().and_then(|socket| socket.try_clone().ok());
+        let fds = owner.into_iter().chain([udp.into(), tcp.into()]).collect();
         if let Err(error) = self.runtime.park(container, PARKED, fds).await {
-            // Harmless for the container: it only loses the DNS queries during a restart of the daemon.
-            tracing::warn!(workload = %workload.id, %error, "cannot park the resolver's sockets with the shim");
+            // This only matters while the daemon is away: the container loses its DNS queries then, and may lose its rules.
+            tracing::warn!(workload = %workload.id, %error, "cannot park the daemon's sockets with the shim");
         }
     }
 
@@ -389,14 +436,12 @@ impl tasks::Network for DataPlane {
         let sockets = match self.unpark(container).await {
             Some(sockets) => sockets,
             // The start was interrupted before the shim got them. Create new ones; the redirection follows.
-            None => {
-                let sockets = self.open_sockets(&info).await?;
-                let parked = sockets.try_clone().map_err(no_resolver)?;
-                self.unparked.lock().insert(workload.id.clone(), parked);
-                self.created(workload, container).await;
-                sockets
-            }
+            None => self.open_sockets(&info).await?,
         };
+        // The tables' owner may be another socket than the one that the shim has.
+        let parked = sockets.try_clone().map_err(no_resolver)?;
+        self.unparked.lock().insert(workload.id.clone(), parked);
+        self.created(workload, container).await;
         self.serve_names(workload, &info, sockets).await?;
         Ok(self.network(workload, &info))
     }

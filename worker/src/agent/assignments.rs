@@ -7,7 +7,10 @@ use network::assigned::{Assigned, Fence};
 use prost::Message;
 use proto::{
     convert::Malformed,
-    model::{Config, EndpointDigest, InvalidId, Network, NetworkId, Secret, ServiceOutline, Task},
+    model::{
+        Config, EndpointDigest, InvalidId, Network, NetworkId, Secret, ServiceOutline, Task,
+        policy::SwarmPolicy,
+    },
     pb::{self, assignments_message::Kind},
 };
 
@@ -109,6 +112,9 @@ fn merged(mut base: Assigned, message: pb::AssignmentsMessage) -> Result<Assigne
     if let Some(node) = message.node {
         base.node = Some(Arc::new(node.try_into()?));
     }
+    if let Some(policy) = message.policy {
+        base.policy = policy.try_into()?;
+    }
     for id in &message.removed_tasks {
         base.tasks.remove(id.as_str());
     }
@@ -204,6 +210,7 @@ pub fn to_message(assigned: &Assigned) -> pb::AssignmentsMessage {
         node: assigned.node.as_ref().map(|n| pb::Node::from(&**n)),
         digests: assigned.digests.iter().map(digest).collect(),
         roster: assigned.roster.as_ref().map(roster::to_message),
+        policy: (assigned.policy != SwarmPolicy::default()).then(|| assigned.policy.clone().into()),
         ..pb::AssignmentsMessage::default()
     }
 }

@@ -74,6 +74,7 @@ impl TryFrom<PortConfig> for model::PortConfig {
             mode,
             host_ip: None,
             mesh: MeshOptions::default(),
+            from: None,
         })
     }
 }

@@ -4,7 +4,7 @@
 //! ```text
 //! label                                      value
 //! rn.publish.8080, rn.publish.53/udp,        options of this published port, or range of ports:
-//!   rn.publish.7000-7999                     host_ip=10.0.0.5,affinity=client-ip
+//!   rn.publish.7000-7999                     from=10.0.0.0/8,affinity=client-ip
 //! rn.publish.:80                             the same by the task's port, if the managers choose the published one
 //! rn.isolate                                 true: no other service can open connections to its tasks on overlays
 //! rn.allow-from                              only these can: api,label=tier=front
@@ -12,18 +12,17 @@
 //!
 //! In the model these settings are fields, not labels.
 
-use std::{collections::BTreeMap, fmt, str::FromStr};
+use std::collections::BTreeMap;
 
 use proto::{
     error::ApiError,
-    model::{Caller, EndpointSpec, Port, PortConfig, PortOptions, Protocol},
+    model::{
+        EndpointSpec, PUBLISH_LABEL as PUBLISH, PortConfig, PortOptions, PortSelector,
+        policy::{ALLOW_FROM_LABEL as ALLOW_FROM, ISOLATE_LABEL as ISOLATE, Policy},
+    },
 };
 
 use crate::service::endpoint;
-
-const PUBLISH: &str = "rn.publish.";
-const ISOLATE: &str = "rn.isolate";
-const ALLOW_FROM: &str = "rn.allow-from";
 
 type Labels = BTreeMap<String, String>;
 
@@ -42,62 +41,6 @@ fn ours(labels: &Labels) -> Labels {
     labels.iter().filter(|(key, _)| is_ours(key)).map(|(k, v)| (k.clone(), v.clone())).collect()
 }
 
-/// The published ports that a label is about.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct PortSelector {
-    protocol: Protocol,
-    /// First port on the nodes; 0 if the managers choose it.
-    first: Port,
-    last: Port,
-    /// The task's port, if the managers choose the port on the nodes.
-    target: Port,
-}
-
-impl PortSelector {
-    fn of(port: &PortConfig) -> Self {
-        let target = if port.published == 0 { port.target } else { 0 };
-        Self { protocol: port.protocol, first: port.published, last: port.published, target }
-    }
-
-    fn names(self, port: &PortConfig) -> bool {
-        let numbers = match self.first {
-            0 => port.published == 0 && port.target == self.target,
-            first => (first..=self.last).contains(&port.published),
-        };
-        numbers && port.protocol == self.protocol
-    }
-}
-
-impl fmt::Display for PortSelector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (self.first, self.last) {
-            (0, _) => write!(f, ":{}", self.target)?,
-            (first, last) if first == last => write!(f, "{first}")?,
-            (first, last) => write!(f, "{first}-{last}")?,
-        }
-        if self.protocol == Protocol::Tcp { Ok(()) } else { write!(f, "/{}", self.protocol) }
-    }
-}
-
-impl FromStr for PortSelector {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || {
-            "it must end in a published port (8080, 53/udp, 7000-7999) or in the task's port (:80)".to_owned()
-        };
-        let (numbers, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
-        let protocol = protocol.parse().map_err(|_| wrong())?;
-        let number = |text: &str| text.parse::<Port>().ok().filter(|port| *port != 0).ok_or_else(wrong);
-        if let Some(target) = numbers.strip_prefix(':') {
-            return Ok(Self { protocol, first: 0, last: 0, target: number(target)? });
-        }
-        let (first, last) = numbers.split_once('-').unwrap_or((numbers, numbers));
-        let (first, last) = (number(first)?, number(last)?);
-        if first > last { Err(wrong()) } else { Ok(Self { protocol, first, last, target: 0 }) }
-    }
-}
-
 /// Removes these labels from those of a service.
 pub(crate) fn take(labels: &mut Labels) -> Labels {
     labels.extract_if(.., |key, _| is_ours(key)).collect()
@@ -108,76 +51,36 @@ pub(crate) fn take(labels: &mut Labels) -> Labels {
 /// # Errors
 /// A label is not valid, names a port that is not published, or is about the same port as another one.
 pub(crate) fn apply(labels: &Labels, endpoint: &mut EndpointSpec) -> Result<(), ApiError> {
+    let callers = Policy::callers(labels).map_err(|invalid| ApiError::invalid(invalid.to_string()))?;
+    endpoint.callers = callers.or(endpoint.callers.take());
     let mut before: Vec<(&str, PortSelector)> = Vec::new();
-    for (key, value) in labels {
+    for (key, value) in labels.iter().filter(|(key, _)| ![ISOLATE, ALLOW_FROM].contains(&key.as_str())) {
         let refuse = |why: String| ApiError::invalid(format!("label {key}={value}: {why}"));
-        match key.as_str() {
-            ISOLATE => match value.as_str() {
-                "" | "true" => _ = endpoint.callers.get_or_insert_default(),
-                "false" if !labels.contains_key(ALLOW_FROM) => {}
-                "false" => return Err(refuse(format!("{ALLOW_FROM} says otherwise"))),
-                _ => return Err(refuse("true or false".into())),
-            },
-            ALLOW_FROM => {
-                let callers = value.split(',').map(str::trim).filter(|caller| !caller.is_empty());
-                let callers = callers.map(str::parse::<Caller>).collect::<Result<Vec<_>, _>>();
-                endpoint.callers = Some(callers.map_err(refuse)?);
-            }
-            _ => {
-                let selector = key.strip_prefix(PUBLISH).unwrap_or_default();
-                let selector: PortSelector = selector.parse().map_err(refuse)?;
-                let options: PortOptions = value.parse().map_err(refuse)?;
-                if !endpoint.ports.iter().any(|port| selector.names(port)) {
-                    return Err(refuse("the service does not publish this port".into()).help(format!(
-                        "publish it, or remove the label: docker service update --label-rm {key}"
-                    )));
-                }
-                let both =
-                    |other: PortSelector| endpoint.ports.iter().any(|p| selector.names(p) && other.names(p));
-                if let Some((other, _)) = before.iter().find(|(_, other)| both(*other)) {
-                    return Err(refuse(format!("label {other} is for the same port"))
-                        .help("put all options of a port into one label, and remove the other"));
-                }
-                before.push((key.as_str(), selector));
-                let with = |port: &PortConfig| match selector.names(port) {
-                    true => options.apply(port),
-                    false => Ok(vec![port.clone()]),
-                };
-                let ports: Result<Vec<_>, String> = endpoint.ports.iter().map(with).collect();
-                endpoint.ports = ports.map_err(refuse)?.concat();
-            }
+        let selector = key.strip_prefix(PUBLISH).unwrap_or_default();
+        let selector: PortSelector = selector.parse().map_err(refuse)?;
+        let options: PortOptions = value.parse().map_err(refuse)?;
+        if !endpoint.ports.iter().any(|port| selector.names(port)) {
+            return Err(refuse("the service does not publish this port".into())
+                .help(format!("publish it, or remove the label: docker service update --label-rm {key}")));
         }
+        let both = |other: PortSelector| endpoint.ports.iter().any(|p| selector.names(p) && other.names(p));
+        if let Some((other, _)) = before.iter().find(|(_, other)| both(*other)) {
+            return Err(refuse(format!("label {other} is for the same port"))
+                .help("put all options of a port into one label, and remove the other"));
+        }
+        before.push((key.as_str(), selector));
+        let with = |port: &PortConfig| {
+            if selector.names(port) { options.apply(port) } else { Ok(vec![port.clone()]) }
+        };
+        let ports: Result<Vec<_>, String> = endpoint.ports.iter().map(with).collect();
+        endpoint.ports = ports.map_err(refuse)?.concat();
     }
     Ok(())
 }
 
 /// The labels for these settings.
 pub fn labels(endpoint: &EndpointSpec) -> Labels {
-    let mut options: BTreeMap<PortSelector, PortOptions> = BTreeMap::new();
-    for port in &endpoint.ports {
-        let said = options.entry(PortSelector::of(port)).or_default();
-        said.addrs.extend(port.host_ip);
-        said.mesh.clone_from(&port.mesh);
-    }
-    // Consecutive ports with the same options share a label.
-    let mut selectors: Vec<(PortSelector, PortOptions)> = Vec::new();
-    for (selector, said) in options.into_iter().filter(|(_, said)| *said != PortOptions::default()) {
-        match selectors.last_mut() {
-            Some((before, same))
-                if *same == said
-                    && selector.first != 0
-                    && before.protocol == selector.protocol
-                    && before.last.checked_add(1) == Some(selector.first) =>
-            {
-                before.last = selector.first;
-            }
-            _ => selectors.push((selector, said)),
-        }
-    }
-    let mut labels: Labels = selectors
-        .into_iter()
-        .map(|(selector, said)| (format!("{PUBLISH}{selector}"), said.to_string()))
-        .collect();
+    let mut labels = port_labels(&endpoint.ports);
     match endpoint.callers.as_deref() {
         None => {}
         Some([]) => _ = labels.insert(ISOLATE.into(), "true".into()),
@@ -187,6 +90,30 @@ pub fn labels(endpoint: &EndpointSpec) -> Labels {
         }
     }
     labels
+}
+
+/// The labels for the options of these ports.
+pub fn port_labels(ports: &[PortConfig]) -> Labels {
+    let mut options: BTreeMap<PortSelector, PortOptions> = BTreeMap::new();
+    for port in ports {
+        let said = options.entry(PortSelector::of(port)).or_default();
+        said.addrs.extend(port.host_ip);
+        said.mesh.clone_from(&port.mesh);
+        said.from.clone_from(&port.from);
+    }
+    // Consecutive ports with the same options share a label.
+    let mut selectors: Vec<(PortSelector, PortOptions)> = Vec::new();
+    for (selector, said) in options.into_iter().filter(|(_, said)| *said != PortOptions::default()) {
+        if let Some((before, same)) = selectors.last_mut()
+            && *same == said
+            && let Some(both) = before.joined(selector)
+        {
+            *before = both;
+        } else {
+            selectors.push((selector, said));
+        }
+    }
+    selectors.into_iter().map(|(selector, said)| (format!("{PUBLISH}{selector}"), said.to_string())).collect()
 }
 
 /// The labels in the form that [`labels`] writes; `None` if they are not valid.
@@ -235,6 +162,8 @@ pub fn ports(shown: &[endpoint::PortConfig], labels: &Labels) -> Result<Vec<Port
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+
+    use proto::model::Port;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use ipnet::IpNet;
 use proto::{
     error::ApiError,
-    model::{ClusterSpec, Millis, Port, WIREGUARD_LABEL},
+    model::{ClusterSpec, Millis, Port, WIREGUARD_LABEL, policy::SwarmPolicy},
     rules::network::overlap,
 };
 
@@ -38,6 +38,7 @@ pub fn spec(spec: &ClusterSpec, limits: Limits) -> Result<(), ApiError> {
     if let Some(value) = spec.labels.get(WIREGUARD_LABEL).filter(|value| value.parse::<bool>().is_err()) {
         return Err(ApiError::invalid(format!("the swarm: label {WIREGUARD_LABEL}={value}: true or false")));
     }
+    SwarmPolicy::default_clients(&spec.labels).map_err(|invalid| invalid.of("the swarm"))?;
     let (heartbeat, election) = (spec.heartbeat_tick, spec.ticks().election_timeout().0);
     if heartbeat == 0 || election < heartbeat.saturating_mul(2) {
         return Err(ApiError::invalid(format!(

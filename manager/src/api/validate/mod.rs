@@ -8,6 +8,7 @@ pub mod cluster;
 pub(crate) mod file;
 pub mod network;
 pub(crate) mod node;
+pub(crate) mod policy;
 pub(crate) mod ports;
 pub(crate) mod service;
 pub(crate) mod vip;

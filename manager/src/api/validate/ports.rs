@@ -1,13 +1,10 @@
-//! Validates published ports, within a service and against other services, and the restriction of a service's callers.
+//! Validates published ports, within a service and against other services.
 
 use std::{collections::BTreeMap, net::Ipv6Addr};
 
 use proto::{
     error::ApiError,
-    model::{
-        EndpointSpec, MeshOptions, NetworkDriver, Port, PortConfig, Protocol, PublishMode, ServiceId,
-        ServiceSpec,
-    },
+    model::{EndpointSpec, MeshOptions, Port, PortConfig, Protocol, PublishMode, ServiceId},
 };
 
 use crate::store::state::State;
@@ -24,7 +21,7 @@ fn number(object: &str, ports: &[PortConfig]) -> Result<(), ApiError> {
     let mut mesh: Vec<&PortConfig> = ports.iter().filter(|port| port.mode == PublishMode::Ingress).collect();
     mesh.sort_by_key(|port| (port.protocol, port.host_ip, port.published));
     let follows = |a: &&PortConfig, b: &&PortConfig| {
-        (a.protocol, a.host_ip, &a.mesh) == (b.protocol, b.host_ip, &b.mesh)
+        (a.protocol, a.host_ip, &a.mesh, &a.from) == (b.protocol, b.host_ip, &b.mesh, &b.from)
             && (a.published, b.published) == (a.target, b.target)
             && a.published.checked_add(1) == Some(b.published)
     };
@@ -69,7 +66,8 @@ pub fn endpoint(object: &str, endpoint: &EndpointSpec) -> Result<(), ApiError> {
             )));
         }
         let differs = |other: &&PortConfig| {
-            (&other.mesh, other.mode, other.target) != (&port.mesh, port.mode, port.target)
+            (&other.mesh, &other.from, other.mode, other.target)
+                != (&port.mesh, &port.from, port.mode, port.target)
         };
         if same.iter().any(differs) {
             return Err(ApiError::invalid(format!(
@@ -137,32 +135,6 @@ fn taken(object: &str, port: &PortConfig, holder: &str, held: &PortConfig) -> Ap
         "choose another published port, or free it: rnctl service update --publish-rm {} {holder}",
         held.target
     ))
-}
-
-/// Checks that the service's networks, which are already resolved, can restrict callers.
-pub fn callers(state: &State, object: &str, spec: &ServiceSpec) -> Result<(), ApiError> {
-    if spec.endpoint.callers.is_none() {
-        return Ok(());
-    }
-    let refuse = |why: &str| {
-        Err(ApiError::invalid(format!("{object}: {why}"))
-            .help("leave out --isolate and --allow-from, or use an overlay network"))
-    };
-    if spec.is_on_host_network() {
-        return refuse(
-            "access to tasks in their node's own network can only be restricted by the node's firewall",
-        );
-    }
-    for attachment in &spec.task.networks {
-        let network = state.networks.get(attachment.target.as_str());
-        if let Some(network) = network.filter(|n| !matches!(n.spec.driver, NetworkDriver::Overlay(_))) {
-            return refuse(&format!(
-                "network {} is not an overlay, so its callers are not known",
-                network.spec.name
-            ));
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

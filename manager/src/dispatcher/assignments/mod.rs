@@ -8,7 +8,7 @@ use std::{
 use proto::{
     model::{
         Config, ConfigId, EndpointDigest, Network, NetworkId, Node, NodeId, Revision, Secret, SecretId,
-        Service, ServiceId, ServiceOutline, Task, TaskId, TaskState, UNCONFINED,
+        Service, ServiceId, ServiceOutline, Task, TaskId, TaskState, UNCONFINED, policy::SwarmPolicy,
     },
     pb,
 };
@@ -45,6 +45,7 @@ pub struct AssignmentSet {
     pub digests: BTreeMap<NetworkId, EndpointDigest>,
     /// The roster of those networks.
     pub roster: Option<Roster>,
+    pub policy: SwarmPolicy,
 }
 
 impl AssignmentSet {
@@ -89,6 +90,7 @@ impl AssignmentSet {
             sources: (index.clone(), own),
             digests: BTreeMap::new(),
             roster: None,
+            policy: state.cluster.as_deref().map(SwarmPolicy::of).unwrap_or_default(),
         })
     }
 
@@ -124,6 +126,7 @@ impl AssignmentSet {
             node: Some(self.node()),
             digests: digests(self.digests.iter()),
             roster: self.roster.as_ref().map(|roster| roster.complete(members_digest)),
+            policy: (self.policy != SwarmPolicy::default()).then(|| self.policy.clone().into()),
             ..pb::AssignmentsMessage::default()
         }
     }
@@ -158,6 +161,7 @@ impl AssignmentSet {
                 self.digests.iter().filter(|(id, digest)| before.digests.get(*id) != Some(*digest)),
             ),
             roster: rosters.and_then(|(roster, before)| roster.since(before, self.networks.keys())),
+            policy: (self.policy != before.policy).then(|| self.policy.clone().into()),
             ..pb::AssignmentsMessage::default()
         };
         let empty = message.tasks.is_empty()
@@ -172,7 +176,8 @@ impl AssignmentSet {
             && message.removed_configs.is_empty()
             && message.node.is_none()
             && message.digests.is_empty()
-            && message.roster.is_none();
+            && message.roster.is_none()
+            && message.policy.is_none();
         (!empty).then_some(message)
     }
 }

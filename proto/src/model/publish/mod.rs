@@ -1,10 +1,13 @@
-//! Options beyond Docker's for how a service is reached: where a published port answers and which task takes a connection
-//! ([`PortOptions`]), and who may open connections to its tasks ([`Caller`]). Users write both as text, in flags of `rnctl`
-//! or in labels of the service.
+//! Options beyond Docker's for a published port: where it answers, whom, and which task takes a connection ([`PortOptions`]).
+//! Users write them as text, in flags of `rnctl` or in labels.
+
+mod selector;
 
 use std::{collections::BTreeMap, fmt, net::IpAddr, str::FromStr};
 
-use super::{PortConfig, PublishMode};
+pub use selector::{PUBLISH_LABEL, PortSelector};
+
+use super::{PortConfig, PublishMode, policy::Clients};
 use crate::rules::interface::is_name;
 
 /// A condition on a node's label, which decides whether that node answers on a port.
@@ -69,7 +72,7 @@ impl FromStr for NodeLabel {
 }
 
 /// Whether the text can stand in a list without being split.
-fn is_word(text: &str) -> bool {
+pub(super) fn is_word(text: &str) -> bool {
     !text.is_empty() && !text.contains(|c: char| c == ',' || c.is_whitespace() || c.is_control())
 }
 
@@ -96,11 +99,13 @@ pub struct PortOptions {
     pub addrs: Vec<IpAddr>,
     /// Options of the routing mesh.
     pub mesh: MeshOptions,
+    /// See [`PortConfig::from`].
+    pub from: Option<Clients>,
 }
 
 impl PortOptions {
     /// All keys, for error messages.
-    pub const KEYS: &str = "host_ip, interface, constraint, affinity, prefer, weight";
+    pub const KEYS: &str = "from, host_ip, interface, constraint, affinity, prefer, weight";
 
     /// Sets one option from `key=value`; returns false if there is no such key.
     ///
@@ -115,6 +120,10 @@ impl PortOptions {
                 if !self.addrs.contains(&addr) {
                     self.addrs.push(addr);
                 }
+            }
+            "from" => {
+                let more: Clients = value.parse().map_err(|why: String| invalid(&why))?;
+                self.from = Some(self.from.take().unwrap_or_default().union(&more));
             }
             "interface" if is_name(value) => value.clone_into(&mut self.mesh.interface),
             "interface" => return Err(invalid("the name of a network interface")),
@@ -153,8 +162,8 @@ impl PortOptions {
                 port.target
             ));
         }
-        let mesh = &self.mesh;
-        let at = |host_ip| PortConfig { host_ip, mesh: mesh.clone(), ..port.clone() };
+        let Self { mesh, from, .. } = self;
+        let at = |host_ip| PortConfig { host_ip, mesh: mesh.clone(), from: from.clone(), ..port.clone() };
         match self.addrs.as_slice() {
             [] => Ok(vec![at(port.host_ip)]),
             addrs => Ok(addrs.iter().map(|addr| at(Some(*addr))).collect()),
@@ -166,6 +175,7 @@ impl fmt::Display for PortOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let MeshOptions { interface, constraint, client_affinity, prefer_local, weight } = &self.mesh;
         let mut words: Vec<String> = self.addrs.iter().map(|addr| format!("host_ip={addr}")).collect();
+        words.extend(self.from.iter().flat_map(Clients::words).map(|clients| format!("from={clients}")));
         words.extend((!interface.is_empty()).then(|| format!("interface={interface}")));
         words.extend(constraint.iter().map(|constraint| format!("constraint={constraint}")));
         words.extend(client_affinity.then(|| "affinity=client-ip".to_owned()));
@@ -181,7 +191,9 @@ impl FromStr for PortOptions {
     fn from_str(text: &str) -> Result<Self, String> {
         let mut options = Self::default();
         for field in text.split(',').map(str::trim).filter(|field| !field.is_empty()) {
-            let (key, value) = field.split_once('=').ok_or_else(|| format!("{field:?}: write key=value"))?;
+            let (key, value) = field.split_once('=').ok_or_else(|| {
+                format!("{field:?}: write key=value, and repeat the key for several values")
+            })?;
             if !options.set(key.trim(), value.trim())? {
                 return Err(format!("unknown port option {:?}: use {}", key.trim(), Self::KEYS));
             }
@@ -221,64 +233,6 @@ impl PortConfig {
         let is_shared = shared(self).is_some_and(|own| Some(own) == shared(other));
         let by_mesh = self.mode == PublishMode::Ingress || other.mode == PublishMode::Ingress;
         by_mesh && self.overlaps(other) && !is_shared
-    }
-}
-
-/// Services whose tasks may open connections to another service's tasks.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Caller {
-    /// The service with this name.
-    Service(String),
-    /// Services with this label, with this value or any.
-    Label(String, Option<String>),
-}
-
-impl Caller {
-    /// Prefix of a label.
-    const LABEL: &str = "label=";
-
-    /// Whether a service with this name and these labels matches. Names are compared regardless of case.
-    pub fn is(&self, service: &str, labels: &BTreeMap<String, String>) -> bool {
-        match self {
-            Self::Service(name) => service.eq_ignore_ascii_case(name),
-            Self::Label(key, value) => {
-                labels.get(key).is_some_and(|has| value.as_ref().is_none_or(|value| has == value))
-            }
-        }
-    }
-}
-
-impl fmt::Display for Caller {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Service(name) => f.write_str(name),
-            Self::Label(key, None) => write!(f, "{}{key}", Self::LABEL),
-            Self::Label(key, Some(value)) => write!(f, "{}{key}={value}", Self::LABEL),
-        }
-    }
-}
-
-impl FromStr for Caller {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("invalid caller {text:?}: write SERVICE, label=KEY or label=KEY=VALUE");
-        let Some(label) = text.strip_prefix(Self::LABEL) else {
-            return if crate::rules::is_dns_label(text) {
-                Ok(Self::Service(text.into()))
-            } else {
-                Err(wrong())
-            };
-        };
-        let (key, value) = match label.split_once('=') {
-            Some((key, value)) => (key, Some(value)),
-            None => (label, None),
-        };
-        // Several callers are written into one label, separated by commas.
-        if !is_word(key) || value.is_some_and(|value| value.contains(',')) {
-            return Err(wrong());
-        }
-        Ok(Self::Label(key.into(), value.map(Into::into)))
     }
 }
 

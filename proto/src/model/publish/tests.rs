@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::*;
-use crate::model::Protocol;
+use crate::model::{Caller, Protocol};
 
 fn port(published: u16, options: &str) -> PortConfig {
     let port = PortConfig { target: 80, published, ..PortConfig::default() };

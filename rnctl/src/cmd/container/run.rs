@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     api::Client,
+    cmd::policy::flags::is_rule,
     cmd::{
         attach::{self, AttachConfig, Ended, Session},
         image, stdio,
@@ -33,6 +34,10 @@ async fn make(rn: &Client, args: CreateArgs, attached: Attached) -> Result<Strin
     let (pull, quiet) = (args.pull, args.quiet);
     let (name, platform, cidfile) = (args.name.clone(), args.platform.clone(), args.cidfile.clone());
     let mut config = args.config(attached)?;
+    if let Some(label) = config.labels.keys().find(|key| is_rule(key)) {
+        // dockerd would store the label without any effect.
+        rn.needs_rnd(&format!("label {label}"))?;
+    }
     config.host_config.console_size = stdio::console_size(config.tty);
     proxies::of_daemon(Config::load().proxies.as_ref(), rn.host()).add_to(&mut config.env);
     if let Some(file) = cidfile.as_deref().filter(|file| file.exists()) {

@@ -20,6 +20,7 @@ use super::{
 use crate::{
     api::Client,
     cmd::dry_run,
+    cmd::policy,
     exit::Failure,
     output::{self, error_line},
     parse::keyval,
@@ -57,6 +58,9 @@ pub struct CreateArgs {
     pub device: Vec<DeviceMapping>,
     #[command(flatten)]
     pub switches: own_flags::Switches,
+    /// Where its tasks may go.
+    #[command(flatten)]
+    pub allow_to: policy::flags::AllowTo,
     #[command(flatten)]
     pub network: flags::NetworkFlags,
     #[command(flatten)]
@@ -160,6 +164,7 @@ impl CreateArgs {
         let endpoint = self.network.endpoint();
         let mut labels = keyval::map(&self.label);
         self.switches.apply(&mut labels);
+        self.allow_to.apply(&mut labels).map_err(|why| Failure::usage("service create", why))?;
         own_flags::change_devices(&mut labels, &self.device, &[])?;
         let spec = ServiceSpec {
             // If it is empty, the daemon chooses one.
@@ -185,7 +190,10 @@ pub async fn run(
     wait: WaitFlags,
     is_dry_run: bool,
 ) -> Result<(), Failure> {
-    let own = own_flags::LABELS.into_iter().find(|label| spec.labels.contains_key(*label));
+    let own = own_flags::LABELS
+        .into_iter()
+        .chain(policy::flags::LABELS)
+        .find(|label| spec.labels.contains_key(*label));
     if let Some(label) = reach::labels(&spec.endpoint).into_keys().next().as_deref().or(own) {
         // dockerd would store the label without any effect.
         rn.needs_rnd(&format!("label {label}"))?;

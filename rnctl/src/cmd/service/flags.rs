@@ -44,7 +44,7 @@ pub struct NetworkFlags {
     #[arg(long, value_name = "NETWORK", value_parser = attachment)]
     pub network: Vec<NetworkAttachmentConfig>,
     /// Publish a port: [published:]target[/protocol], also ranges, or
-    /// target=80,published=8080,protocol=tcp,mode=ingress|host with the options host_ip=ADDRESS, interface=NAME,
+    /// target=80,published=8080,protocol=tcp,mode=ingress|host with the options from=SUBNET, host_ip=ADDRESS, interface=NAME,
     /// constraint=node.labels.NAME==VALUE, affinity=client-ip, prefer=local, weight=N; may be repeated
     #[arg(short, long, value_name = "PORT", value_parser = publish)]
     pub publish: Vec<Vec<PortConfig>>,

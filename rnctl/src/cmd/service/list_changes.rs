@@ -7,13 +7,16 @@ use docker_api::service::reach;
 use proto::{
     model::{
         Caller, ConfigId, EndpointSpec, FileReference, Mount, NetworkAttachmentConfig, PortConfig, SecretId,
-        ServiceSpec, Ulimit,
+        ServiceSpec, Ulimit, policy::Destinations,
     },
     parse::generic,
 };
 
 use super::flags;
-use crate::parse::{file, keyval, mount::mount, network::attachment, port, units};
+use crate::{
+    cmd::policy,
+    parse::{file, keyval, mount::mount, network::attachment, port, units},
+};
 
 /// Changes to lists.
 #[derive(Debug, Args)]
@@ -32,6 +35,12 @@ pub(super) struct ListChanges {
     /// Remove an allowed service or label; if none is left, the service stays isolated
     #[arg(long, value_name = "CALLER")]
     allow_from_rm: Vec<Caller>,
+    /// Allow a destination, in the format of --allow-to in 'service create'; all others are then refused
+    #[arg(long, alias = "allow-to", value_name = "DESTINATION", value_parser = policy::flags::destinations)]
+    pub(super) allow_to_add: Vec<Destinations>,
+    /// Remove an allowed destination; if none is left, nothing is allowed, until --label-rm rn.allow-to
+    #[arg(long, value_name = "DESTINATION", value_parser = policy::flags::destinations)]
+    allow_to_rm: Vec<Destinations>,
     /// Connect to a network, in the format of --network in 'service create', or change its aliases or virtual IP there
     #[arg(long, value_name = "NETWORK", value_parser = attachment)]
     pub(super) network_add: Vec<NetworkAttachmentConfig>,
@@ -190,6 +199,7 @@ impl ListChanges {
         if let Some(callers) = &mut spec.endpoint.callers {
             merge_plain(callers, &self.allow_from_add, &self.allow_from_rm);
         }
+        policy::flags::change_destinations(&mut spec.labels, &self.allow_to_add, &self.allow_to_rm)?;
         let task = &mut spec.task;
         let gone = |n: &NetworkAttachmentConfig| removed_networks.contains(&n.target);
         merge(&mut task.networks, self.network_add.clone(), gone, |n| n.target.clone());

@@ -6,7 +6,7 @@ use clap::Args;
 use docker_api::service::access::{self, DEVICES, PRIVILEGED};
 use proto::model::{DeviceMapping, FOLLOW_VOLUMES, PREFER_LABEL, Preference};
 
-use crate::exit::Failure;
+use crate::{cmd::policy::flags::PolicyFlags, exit::Failure};
 
 type Labels = BTreeMap<String, String>;
 
@@ -25,6 +25,8 @@ pub struct Switches {
     /// Which tasks get a connection: those on the caller's node, else in its zone (nearest); those in its zone; or any
     #[arg(long, help_heading = "Placement", value_name = "TASKS", value_parser = Preference::NAMES)]
     prefer: Option<String>,
+    #[command(flatten)]
+    policy: PolicyFlags,
 }
 
 impl Switches {
@@ -37,6 +39,7 @@ impl Switches {
         }
         labels.extend(self.follow_volumes.map(|follows| (FOLLOW_VOLUMES.into(), follows.to_string())));
         labels.extend(self.prefer.clone().map(|tasks| (PREFER_LABEL.into(), tasks)));
+        self.policy.apply(labels);
     }
 }
 

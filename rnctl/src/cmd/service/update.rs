@@ -19,7 +19,14 @@ use super::{
     log_driver::LogDriverFlags,
     own_flags, progress, read_back, rebuilt,
 };
-use crate::{api::Client, cmd::dry_run, exit::Failure, output, parse::shell, view::service::image_of};
+use crate::{
+    api::Client,
+    cmd::{dry_run, policy},
+    exit::Failure,
+    output,
+    parse::shell,
+    view::service::image_of,
+};
 
 /// Flags of `service update`: only what is given changes.
 #[derive(Debug, Args)]
@@ -105,6 +112,7 @@ impl UpdateArgs {
         };
         let mut labels = reach::labels(&endpoint);
         self.switches.apply(&mut labels);
+        policy::flags::change_destinations(&mut labels, &lists.allow_to_add, &[]).ok()?;
         own_flags::change_devices(&mut labels, &self.device_add, &[]).ok()?;
         labels.into_keys().next()
     }

@@ -2,7 +2,10 @@
 
 use clap::Args;
 use docker_api::swarm::SwarmSpec;
-use proto::model::{HOLD_LEVEL, Millis, OVERLAY_IPV6, WIREGUARD_LABEL};
+use proto::model::{
+    HOLD_LEVEL, Millis, OVERLAY_IPV6, WIREGUARD_LABEL,
+    policy::{Clients, PUBLISH_FROM_LABEL},
+};
 
 use super::ca;
 use crate::{
@@ -43,6 +46,10 @@ pub struct SpecFlags {
     /// Put everything between the nodes inside WireGuard, so that they can be anywhere, also behind NAT
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub(super) wireguard: Option<bool>,
+    /// Who may connect to published ports that do not say so by from=: a subnet, an address, none or any; may be repeated
+    /// [default: any]
+    #[arg(long, value_name = "SUBNET")]
+    publish_from: Vec<Clients>,
     /// External CA that signs node certificates: protocol=cfssl,url=URL[,cacert=FILE]; may be repeated, tried in order
     #[arg(long, value_name = "SPEC", value_parser = external_ca)]
     pub(super) external_ca: Vec<ExternalCa>,
@@ -63,6 +70,11 @@ impl SpecFlags {
             spec.labels.insert(OVERLAY_IPV6.into(), ipv6.to_string());
         }
         spec.labels.extend(self.wireguard.map(|on| (WIREGUARD_LABEL.into(), on.to_string())));
+        match self.publish_from.iter().cloned().reduce(|all, more| all.union(&more)) {
+            Some(clients) if clients.is_everybody() => _ = spec.labels.remove(PUBLISH_FROM_LABEL),
+            Some(clients) => _ = spec.labels.insert(PUBLISH_FROM_LABEL.into(), clients.to_string()),
+            None => {}
+        }
         if let Some(expiry) = self.cert_expiry {
             spec.ca_config.node_cert_expiry = nanos("--cert-expiry", expiry)?;
         }

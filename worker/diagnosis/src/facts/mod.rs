@@ -15,6 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::running::*;
 use crate::Subject;
+use crate::remedy::{Remedy, RuleKind};
+use proto::model::policy::PolicyMode;
 
 /// All that one machine has to say.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -422,6 +424,32 @@ pub struct Workloads {
     pub running: Vec<RunningContainer>,
     /// The machine's volumes whose files are elsewhere, as on a file server.
     pub remote_volumes: BTreeSet<String>,
+    pub border: Border,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Border {
+    /// Those of the last minutes, the latest first.
+    pub refusals: Vec<Refusal>,
+    /// Containers that have had too many answers, each with the name that has lost addresses.
+    pub displaced: BTreeSet<(Subject, String)>,
+    /// Containers, and their egress addresses that nobody holds.
+    pub without_holder: BTreeSet<(Subject, IpAddr)>,
+}
+
+/// What a rule has refused, or would have.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Refusal {
+    /// Whose rule it is.
+    pub owner: Subject,
+    pub kind: RuleKind,
+    /// The other end and the port, in words.
+    pub what: String,
+    pub mode: PolicyMode,
+    pub count: u64,
+    pub remedy: Option<Remedy>,
 }
 
 /// One that has ended by itself, is being restarted, or does not pass its health check.
@@ -489,4 +517,7 @@ pub struct PublishedPort {
     /// The container's port, unless the routing mesh is in between.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<Port>,
+    /// Other nodes may not be among its clients.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restricted: bool,
 }

@@ -1,4 +1,4 @@
-//! The hops that choose the destination: name or published port, network, virtual IP, policy, backends.
+//! The hops that choose the destination: name or published port, network, virtual IP, backends.
 
 use std::net::IpAddr;
 
@@ -31,7 +31,9 @@ impl Explanation<'_> {
             .chain(&route.owners)
             .min_by_key(|owner| (source.meets(owner).is_none(), owner.is_stopped));
         if let Some(why) = &route.dead_end {
-            self.unresolved(source, host, owner, why);
+            if owner.is_some() || !self.refuses_name(source, host) {
+                self.unresolved(source, host, owner, why);
+            }
             return false;
         }
         let addrs = list(&route.addrs);
@@ -214,34 +216,6 @@ impl Explanation<'_> {
             ),
             (_, Some(constraint)) => format!("{service} publishes it on nodes with {constraint}"),
             _ => ConditionCode::PortInUse.help().into(),
-        }
-    }
-
-    pub(super) fn policy(&mut self) {
-        let route = self.route;
-        let (Some(Party { name, is_service, .. }), Some(network)) = (&route.source, &route.network) else {
-            return;
-        };
-        if let Some(service) = route.denied_by.first() {
-            let help = match is_service {
-                true => format!("allow it with: rnctl service update --allow-from-add {name} {service}"),
-                false => format!(
-                    "only services can be allowed; let everybody in with: rnctl service update --isolate=false {service}"
-                ),
-            };
-            self.fail(
-                Step::Policy,
-                format!("{service} restricts its callers, and {name} is not among them"),
-                help,
-            );
-        } else if route.is_isolating {
-            self.fail(
-                Step::Policy,
-                format!("network {network} keeps its containers apart (icc is false)"),
-                "connect both to another network",
-            );
-        } else if !route.services.is_empty() {
-            self.pass(Step::Policy, format!("{} lets {name} in", list(&route.services)));
         }
     }
 

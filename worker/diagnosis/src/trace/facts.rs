@@ -1,14 +1,23 @@
 //! What nodes find out for a trace. They send it to each other as JSON, so fields are only ever added.
 
-use std::net::{IpAddr, SocketAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+};
 
 use ipnet::IpNet;
-use proto::model::{NodeId, Port, WorkloadId};
+use proto::model::{
+    NodeId, Port, WorkloadId,
+    policy::{Clients, Destinations, PolicyMode, Ports},
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    Subject,
     facts::{Chain, FailingCall, Passage},
     parties::Party,
+    remedy::Remedy,
 };
 
 /// The way of a connection according to the node on which it begins.
@@ -39,8 +48,16 @@ pub struct Route {
     pub is_isolating: bool,
     /// The services behind the addresses or the port.
     pub services: Vec<String>,
-    /// Those that do not let the source in.
+    /// Those that do not let the source in at any port.
     pub denied_by: Vec<String>,
+    /// Those that restrict their callers.
+    pub caller_rules: Vec<CallerRule>,
+    /// The source's, if the addresses are beyond its networks.
+    pub destination_rule: Option<DestinationRule>,
+    /// The source's egress addresses, if the connection leaves the swarm.
+    pub exits: Vec<Exit>,
+    /// That of the published port.
+    pub client_rule: Option<ClientRule>,
     pub backends: Vec<Backend>,
     /// Who has the name or the address, on whatever network.
     pub owners: Vec<Party>,
@@ -56,6 +73,40 @@ pub struct Route {
     pub is_unmasqueraded: bool,
     /// What the source's own program has tried in vain.
     pub failing_calls: Vec<FailingCall>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct CallerRule {
+    pub server: Subject,
+    /// Where the source may connect.
+    pub ports: BTreeSet<Ports>,
+    pub mode: PolicyMode,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct DestinationRule {
+    pub destinations: Arc<Destinations>,
+    /// The names for which the source has got each address.
+    pub names: BTreeMap<IpAddr, Vec<String>>,
+    pub mode: PolicyMode,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Exit {
+    pub addr: IpAddr,
+    pub holder: Option<NodeId>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ClientRule {
+    pub clients: Clients,
+    pub mode: PolicyMode,
+    /// What would allow the client that was asked about.
+    pub remedy: Option<Remedy>,
 }
 
 /// What has become of a connection's first packets at one host's firewalls.

@@ -1,6 +1,6 @@
 //! Why a connection does not arrive.
 //!
-//! The source's node `walk`s its tables, the backends' nodes list their sockets, and the source connects. `destination` and
+//! The source's node `walk`s its tables, the backends' nodes list their sockets, and the source connects. `destination`, `policy` and
 //! `delivery` turn these [`facts`] into hops. The tables predict, and the connection decides: if it arrives, what should have
 //! stopped it is only a warning.
 
@@ -8,19 +8,20 @@ mod delivery;
 mod destination;
 pub mod facts;
 mod firewalls;
+mod policy;
 #[cfg(test)]
 mod tests;
 mod walk;
 
 use std::{
     collections::BTreeSet,
-    net::{Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     time::Duration,
 };
 
 use proto::{
     error::ApiError,
-    model::{NodeId, NodeState, Port, Protocol},
+    model::{Node, NodeId, NodeState, Port, Protocol, policy::PolicyMode},
     parse::trace::Target,
 };
 
@@ -81,6 +82,8 @@ pub enum Verdict {
 pub struct Observations {
     /// The container or machine that has connected.
     pub client: String,
+    /// The client of a published port that the user has asked about. No connection can be made from there.
+    pub client_addr: Option<IpAddr>,
     /// The node of the container, or of the published port.
     pub node: Option<NodeId>,
     pub to: Option<Target>,
@@ -170,17 +173,26 @@ impl Observations {
     }
 
     /// Which node is to connect to a published port, and where. From another node, a connection passes the same rules as a
-    /// client's. The node's own skips some.
+    /// client's. The node's own skips some, and has to do if no other is among the port's clients.
     pub fn client_and_destinations(&self, directory: &Directory) -> (Option<NodeId>, Vec<SocketAddr>) {
         let node = self.node.as_ref();
         let advertised = node.and_then(|id| directory.nodes.get(id)?.description.as_ref()?.advertise_addr);
         let addr = self.route.addrs.first().copied().or(advertised).unwrap_or(Ipv4Addr::LOCALHOST.into());
+        let enforced = self.route.client_rule.as_ref().filter(|rule| rule.mode == PolicyMode::Enforce);
+        let admits = |client: IpAddr| enforced.is_none_or(|rule| rule.clients.includes(client));
         let count = match self.inspected.len() {
-            _ if self.route.dead_end.is_some() => 0,
+            _ if self.route.dead_end.is_some() || self.client_addr.is_some_and(|client| !admits(client)) => 0,
             0 | 1 => 1,
             backends => (backends * TRIES_PER_BACKEND).min(MAX_CONNECTIONS),
         };
-        let ready = directory.nodes.values().filter(|n| n.status.state == NodeState::Ready).map(|n| &n.id);
+        let may_connect = |node: &Node| {
+            enforced.is_none() || node.description.as_ref().and_then(|d| d.advertise_addr).is_some_and(admits)
+        };
+        let ready = directory
+            .nodes
+            .values()
+            .filter(|n| n.status.state == NodeState::Ready && may_connect(n))
+            .map(|n| &n.id);
         let others = ready.filter(|id| Some(*id) != node && Some(addr) == advertised);
         let client = others.min_by_key(|id| Some(*id) != directory.me.as_ref()).or(node);
         (client.cloned(), vec![(addr, self.port.unwrap_or_default()).into(); count])

@@ -6,17 +6,23 @@ use gossip::{EndpointRecord, EndpointState, PeerView};
 use ipnet::IpNet;
 use network::{
     assigned::Assigned,
-    desired::admits,
+    desired::admission,
+    egress::{self, Lookups},
     reconciler::Status,
     services::{PublishedAt, ServiceTable},
 };
 use proto::model::{
-    ContainerView, NO_NETWORK, Network, NetworkDriver, NetworkId, NodeId, Port, Protocol, ServiceId, Task,
-    TaskId, WorkloadId,
+    Caller, ContainerView, NO_NETWORK, Network, NetworkDriver, NetworkId, NodeId, Port, Protocol, ServiceId,
+    Task, TaskId, WorkloadId,
+    policy::{Policy, PolicyMode},
 };
 
-use super::facts::{Backend, Route};
-use crate::parties::{Membership, Party};
+use super::facts::{Backend, CallerRule, ClientRule, DestinationRule, Exit, Route};
+use crate::{
+    Subject,
+    parties::{Membership, Party},
+    remedy::{self, Remedy},
+};
 
 /// What a node knows at one moment.
 pub struct Snapshot {
@@ -101,6 +107,7 @@ impl Snapshot {
             }
         } else if let Some(record) = records.max_by_key(|record| record.state == EndpointState::Ready) {
             self.add_service(source, &record.service, route);
+            self.add_container(source, addr, route);
             // Its own address leads to a task whether it is ready or not.
             route.backends.push(Backend { is_ready: true, ..backend(record, Some(addr), None) });
         } else if let Some(container) = self.containers.iter().find(is_there) {
@@ -122,13 +129,74 @@ impl Snapshot {
             return;
         };
         route.services.push(service.name.clone());
-        let is_admitted = match self.task_of(source) {
-            Some(task) => admits(service, &task.service_id, &self.assigned),
-            None => service.endpoint.callers.is_none(),
-        };
-        if !is_admitted {
+        let Some(callers) = &service.endpoint.callers else { return };
+        let ports = self.task_of(source).map(|task| admission(callers, id, &task.service_id, &self.assigned));
+        let (ports, mode) = (ports.unwrap_or_default(), PolicyMode::of(&service.labels));
+        if ports.is_empty() && mode == PolicyMode::Enforce {
             route.denied_by.push(service.name.clone());
         }
+        route.caller_rules.push(CallerRule { server: Subject::Service(service.name.clone()), ports, mode });
+    }
+
+    /// Only its own machine knows the rules of a container that was started by hand.
+    fn add_container(&self, source: &ContainerView, addr: IpAddr, route: &mut Route) {
+        let has_addr = |container: &&ContainerView| {
+            container.task.is_none() && addrs_of(container).any(|own| own == addr)
+        };
+        let Some(server) = self.containers.iter().find(has_addr).map(|container| &container.definition)
+        else {
+            return;
+        };
+        let Ok(Policy { callers: Some(callers), mode, .. }) = Policy::of_container(&server.spec.labels)
+        else {
+            return;
+        };
+        let service = self.task_of(source).and_then(|task| self.assigned.services.get(&task.service_id));
+        let ports = service.map(|service| Caller::ports_among(&callers, &service.name, &service.labels));
+        if server.id != source.definition.id {
+            let server = Subject::Container(server.name.clone());
+            route.caller_rules.push(CallerRule { server, ports: ports.unwrap_or_default(), mode });
+        }
+    }
+
+    /// Adds the source's rules for its way out, if the route leads there.
+    pub fn with_egress(&self, mut route: Route, lookups: &Lookups) -> Route {
+        // The gateway of a local bridge is the machine.
+        let is_machine = |addr: &IpAddr| {
+            let mut bridges =
+                self.networks.values().filter(|n| matches!(n.spec.driver, NetworkDriver::Bridge(_)));
+            bridges.any(|network| network.gateway_of(*addr) == Some(*addr))
+        };
+        let stays = route.network.is_some() || !route.backends.is_empty();
+        let Some(policy) = lookups.policy().filter(|_| !stays || route.addrs.iter().any(is_machine)) else {
+            return route;
+        };
+        route.destination_rule = policy.destinations.clone().map(|destinations| DestinationRule {
+            destinations,
+            names: route.addrs.iter().map(|addr| (*addr, lookups.names(*addr))).collect(),
+            mode: policy.mode,
+        });
+        let inside = egress::inside(&self.view, &self.assigned);
+        let is_gateway =
+            |addr: &IpAddr| self.status.gateway.nets().iter().any(|subnet| subnet.contains(addr));
+        if route.addrs.iter().any(|addr| !inside.contains(addr) && !is_machine(addr) && !is_gateway(addr)) {
+            let holder = |addr| egress::holding_node(addr, &self.view).map(|node| node.node.clone());
+            route.exits =
+                policy.egress_addrs.iter().map(|addr| Exit { addr: *addr, holder: holder(*addr) }).collect();
+        }
+        route
+    }
+
+    /// Adds the rule of a published port. `client`: the one that the user has asked about.
+    pub fn with_clients(&self, route: Route, port: (Protocol, Port), client: Option<IpAddr>) -> Route {
+        let rule = self.status.restriction(route.addrs.first().copied(), port.0, port.1).map(|rule| {
+            let both = remedy::subject(&rule.server).zip(client);
+            let remedy = both.map(|(server, client)| {
+                Remedy::for_client(server, port, &rule.clients, client, &self.assigned)
+            });
+            ClientRule { clients: rule.clients.clone(), mode: rule.mode, remedy }
+        });
+        Route { client_rule: rule, ..route }
     }
 
     /// The way from a port of this machine. `addr_of` gives the address of an interface.

@@ -1,7 +1,12 @@
 //! Netlink sockets. The kernel answers within the system call, so a request never waits for anything but the kernel's own
 //! work.
 
-use std::{cell::Cell, io, os::fd::AsRawFd, time::Duration};
+use std::{
+    cell::Cell,
+    io,
+    os::fd::{AsFd, AsRawFd, OwnedFd},
+    time::Duration,
+};
 
 use netlink_sys::{Socket as Raw, SocketAddr};
 use nix::sys::socket::{setsockopt, sockopt};
@@ -65,6 +70,17 @@ impl Socket {
         let _ = setsockopt(&raw, sockopt::SndBufForce, &SEND_BUFFER)
             .or_else(|_| setsockopt(&raw, sockopt::SndBuf, &SEND_BUFFER));
         Ok(Self { raw, seq: 0, port, commits: 0 })
+    }
+
+    /// Goes on with a socket that another process has opened by [`Self::open`], and that may have died before it read an answer.
+    pub(crate) fn inherit(fd: OwnedFd) -> io::Result<Self> {
+        let (raw, mut unread) = (Raw::from(fd), Vec::with_capacity(ROOM));
+        while read_queued(&raw, &mut unread).is_ok() {}
+        Ok(Self { port: raw.local_addr()?.port_number(), raw, seq: 0, commits: 0 })
+    }
+
+    pub(crate) fn duplicate(&self) -> io::Result<OwnedFd> {
+        self.raw.as_fd().try_clone_to_owned()
     }
 
     /// Sends a request and waits for the acknowledgement.

@@ -16,7 +16,7 @@ use super::{
         },
         ruleset::{ElementChange, Family, Ruleset},
     },
-    messages,
+    messages, owned_table,
 };
 
 /// The fixed part of a table: all but the changing elements.
@@ -153,11 +153,12 @@ impl Template {
             m.text(NFTA_TABLE_NAME, &ruleset.table);
             m
         };
-        let mut all = vec![
-            table(NFT_MSG_NEWTABLE, NLM_F_CREATE),
-            table(NFT_MSG_DELTABLE, 0),
-            table(NFT_MSG_NEWTABLE, NLM_F_CREATE),
-        ];
+        let new = if ruleset.is_owned() {
+            owned_table(ruleset.family, &ruleset.table)
+        } else {
+            table(NFT_MSG_NEWTABLE, NLM_F_CREATE)
+        };
+        let mut all = vec![table(NFT_MSG_NEWTABLE, NLM_F_CREATE), table(NFT_MSG_DELTABLE, 0), new];
         all.extend(self.contents());
         all.extend(messages(ruleset.family, &ruleset.table, &additions(ruleset))?);
         ns.netfilter().transaction(all)

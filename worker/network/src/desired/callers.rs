@@ -7,13 +7,26 @@ use std::{
 };
 
 use persistent::OrdMap;
-use proto::model::{NetworkId, ServiceId, ServiceOutline};
+use proto::model::{
+    Caller, NetworkId, ServiceId,
+    policy::{PolicyMode, Ports},
+};
 
-use super::{LocalSandbox, NodeDesired, Swarm, sources::Sources};
+use super::{LocalFacts, LocalSandbox, NodeDesired, Swarm, sources::Sources};
 use crate::assigned::Assigned;
 
-/// Known endpoints on a task's overlays, and whether each may open connections to it. Others are not known yet.
-pub type KnownCallers = OrdMap<IpAddr, bool>;
+/// Where a caller may connect. Empty for one that is refused.
+pub type Admission = BTreeSet<Ports>;
+/// Known endpoints on a task's overlays. Others are not known yet.
+pub type KnownCallers = OrdMap<IpAddr, Admission>;
+
+/// What the text of a table depends on.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CallerRules {
+    /// Those of all rules.
+    pub ports: BTreeSet<Ports>,
+    pub mode: PolicyMode,
+}
 
 /// Who may open connections to a workload over its overlays.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,15 +37,26 @@ pub enum Callers {
     /// Everybody.
     All,
     /// Only those that the service allows.
-    Known(KnownCallers),
+    Known(KnownCallers, CallerRules),
 }
 
-/// Whether the tasks of `other` may open connections to those of `service`.
-pub fn admits(service: &ServiceOutline, other: &ServiceId, assigned: &Assigned) -> bool {
-    let Some(callers) = &service.endpoint.callers else { return true };
+impl Callers {
+    pub fn rules(&self) -> Option<&CallerRules> {
+        match self {
+            Self::Known(_, rules) => Some(rules),
+            Self::Unsaid | Self::All => None,
+        }
+    }
+}
+
+/// Where the tasks of `other` may connect to those of `own`, which has these callers.
+pub fn admission(callers: &[Caller], own: &ServiceId, other: &ServiceId, assigned: &Assigned) -> Admission {
+    if other == own {
+        return [Ports::All].into();
+    }
     // Uses the managers' data about the other service, since nodes could claim any name for theirs.
     let known = assigned.services.get(other);
-    *other == service.id || known.is_some_and(|s| callers.iter().any(|caller| caller.is(&s.name, &s.labels)))
+    known.map(|service| Caller::ports_among(callers, &service.name, &service.labels)).unwrap_or_default()
 }
 
 /// The callers of each service on some networks.
@@ -60,23 +84,31 @@ impl<'a> CallerLists<'a> {
         self.known
     }
 
-    pub(super) fn of(&mut self, sandbox: &LocalSandbox) -> Callers {
-        let Some((swarm, task)) = self.swarm.zip(sandbox.workload.task()) else { return Callers::Unsaid };
-        // The service may be removed before its tasks.
-        let Some(service) = swarm.assigned.services.get(&task.service_id) else { return Callers::Unsaid };
-        if service.endpoint.callers.is_none() {
-            return Callers::All;
-        }
-        let lets_in = |other: &ServiceId| admits(service, other, swarm.assigned);
+    pub(super) fn of(&mut self, sandbox: &LocalSandbox, local: &LocalFacts) -> Callers {
+        let (Some(swarm), workload) = (self.swarm, &sandbox.workload) else { return Callers::Unsaid };
+        let (own, callers, mode) = if let Some(task) = workload.task() {
+            // The service may be removed before its tasks.
+            let Some(service) = swarm.assigned.services.get(&task.service_id) else { return Callers::Unsaid };
+            (&service.id, &service.endpoint.callers, PolicyMode::of(&service.labels))
+        } else {
+            let both = workload.owner.attachment().zip(local.policies.get(&workload.id));
+            let Some((attachment, policy)) = both else { return Callers::Unsaid };
+            (&attachment.service, &policy.callers, policy.mode)
+        };
+        let Some(callers) = callers else { return Callers::All };
+        let lets_in = |other: &ServiceId| admission(callers, own, other, swarm.assigned);
         let networks: Vec<NetworkId> = sandbox.networks.iter().map(|network| network.id.clone()).collect();
         let sources = self.sources;
         let earlier =
             self.earlier.filter(|earlier| networks.iter().all(|id| earlier.sources.has_same(sources, id)));
-        let known = self.known.entry((service.id.clone(), networks)).or_insert_with_key(|key| {
+        let known = self.known.entry((own.clone(), networks)).or_insert_with_key(|key| {
             let earlier = earlier.and_then(|earlier| Some((earlier.callers.get(key)?, &earlier.sources)));
             following(earlier, &key.1, sources, lets_in)
         });
-        Callers::Known(known.clone())
+        Callers::Known(
+            known.clone(),
+            CallerRules { ports: callers.iter().map(Caller::ports).collect(), mode },
+        )
     }
 }
 
@@ -84,7 +116,7 @@ fn following(
     earlier: Option<(&KnownCallers, &Sources)>,
     networks: &[NetworkId],
     sources: &Sources,
-    lets_in: impl Fn(&ServiceId) -> bool,
+    lets_in: impl Fn(&ServiceId) -> Admission,
 ) -> KnownCallers {
     let (known, before) = earlier.unzip();
     let mut known = known.cloned().unwrap_or_default();
@@ -100,7 +132,7 @@ fn following(
     // A task that the load balancer leads to itself sees the gateway's address.
     let overlays = networks.iter().filter_map(|id| sources.networks.get(id)?.allocation.as_ref());
     for subnet in overlays.flat_map(|allocation| &allocation.subnets) {
-        persistent::assign(&mut known, &subnet.gateway, Some(true));
+        persistent::assign(&mut known, &subnet.gateway, Some([Ports::All].into()));
     }
     known
 }
@@ -129,14 +161,14 @@ mod tests {
 
     fn callers(w: &World, task: &WorkloadId) -> Callers {
         CallerLists::new(None, Some(w.swarm()), &Sources::of(Some(w.swarm()), &w.local))
-            .of(&w.local.sandboxes[task])
+            .of(&w.local.sandboxes[task], &w.local)
     }
 
     /// The callers that the first task accepts or refuses, by the last byte of their IPv4 addresses.
     fn let_in(w: &World, task: &WorkloadId) -> Vec<(u8, bool)> {
-        let Callers::Known(known) = callers(w, task) else { panic!("everybody, or nobody has said") };
-        let v4 = known.iter().filter_map(|(addr, is_in)| match addr {
-            IpAddr::V4(addr) => Some((addr.octets()[3], *is_in)),
+        let Callers::Known(known, _) = callers(w, task) else { panic!("everybody, or nobody has said") };
+        let v4 = known.iter().filter_map(|(addr, ports)| match addr {
+            IpAddr::V4(addr) => Some((addr.octets()[3], !ports.is_empty())),
             IpAddr::V6(_) => None,
         });
         let (gateway, tasks): (Vec<_>, _) = v4.partition(|(host, _)| *host == 1);

@@ -266,5 +266,8 @@ pub(super) fn sandbox(s: &LocalSandbox, local: &LocalFacts, gateway_mtu: u32) ->
         is_inherited: s.is_inherited,
         guest: s.guest,
         callers: Callers::default(),
+        is_confined: local.policies.get(&s.workload.id).is_some_and(|policy| {
+            policy.enforced_destinations().is_some() || !policy.egress_addrs.is_empty()
+        }),
     }
 }

@@ -8,7 +8,7 @@ use proto::{
 };
 
 use super::{mesh_ports::Listeners, *};
-use crate::{cursor::changed_keys, services::Backends};
+use crate::{cursor::changed_keys, plan::egress_address, services::Backends};
 
 /// Another node in the mesh.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,6 +52,8 @@ pub struct Mesh {
     pub local_tasks: BTreeMap<IpAddr, IpAddr>,
     /// Published ports with their backends.
     pub ports: MeshPorts,
+    /// The floating addresses from which other nodes' connections may leave here.
+    pub egress_addrs: BTreeSet<IpAddr>,
     pub(super) listeners: Arc<Listeners>,
 }
 
@@ -59,6 +61,10 @@ impl Mesh {
     /// Whether any port needs the interval maps.
     pub fn needs_ranges(&self) -> bool {
         self.listeners.needs_ranges
+    }
+
+    pub fn restricted(&self) -> &RestrictedPorts {
+        &self.listeners.restricted
     }
 
     /// Whether this node answers a port of the service with this protocol.
@@ -121,6 +127,7 @@ pub(super) fn following(
         remote_tasks: before.map(|before| before.remote_tasks.clone()).unwrap_or_default(),
         local_tasks: local_tasks(local, is_carried),
         ports: before.map(|before| before.ports.clone()).unwrap_or_default(),
+        egress_addrs: egress_address::usable(&assigned.policy.egress_addrs),
         listeners: Listeners::following(&listeners_before, table, local),
     };
 

@@ -7,11 +7,12 @@ use std::{
 };
 
 use persistent::OrdMap;
-use proto::model::{Port, Protocol, ServiceId};
+use proto::model::{Port, Protocol, ServiceId, policy::Clients};
 
-use super::{HostPort, LocalFacts, Mesh};
+use super::{HostPort, LocalFacts, Mesh, RestrictedPort, RestrictedPorts, effective_clients};
 use crate::{
     cursor::changed_keys,
+    flows::End,
     plan::names::fnv1a,
     services::{
         Backend, PortRange, PublishedAt, PublishedPort, ServiceTable,
@@ -106,6 +107,25 @@ struct Listener {
 }
 
 impl Listener {
+    /// A client of a shared port may get a task of any of its services, so all of them have to allow it.
+    fn restriction(&self, (ports, addr): MeshPort, default: Option<&Clients>) -> Option<RestrictedPort> {
+        let shares = self.published.shares.iter();
+        let restricting =
+            shares.filter_map(|share| Some((share, effective_clients(share.from.as_ref(), default)?)));
+        let restricting = Vec::from_iter(restricting);
+        let (first, _) = restricting.iter().min_by_key(|(share, _)| share.mode)?;
+        let counting = restricting.iter().filter(|(share, _)| share.mode == first.mode);
+        let clients =
+            counting.map(|(_, clients)| clients.clone()).reduce(|all, more| all.intersection(&more))?;
+        Some(RestrictedPort {
+            addr,
+            ports,
+            clients,
+            mode: first.mode,
+            server: End::Service(first.service_name.clone()),
+        })
+    }
+
     /// Its backends. Each counts once per family, and only if a packet for it would arrive.
     fn targets(&self, table: &ServiceTable, mesh: &Mesh) -> MeshTargets {
         let Self { published, window } = self;
@@ -143,17 +163,20 @@ pub(super) struct Listeners {
     all: BTreeMap<MeshPort, Listener>,
     by_service: BTreeMap<ServiceId, Vec<MeshPort>>,
     pub(super) needs_ranges: bool,
+    pub(super) restricted: RestrictedPorts,
     /// What they were computed from.
     published: Arc<Published>,
     interfaces: BTreeMap<String, BTreeSet<IpAddr>>,
     conflicts: BTreeSet<HostPort>,
+    default_clients: Option<Clients>,
 }
 
 impl Listeners {
     pub(super) fn following(earlier: &Arc<Self>, table: &ServiceTable, local: &LocalFacts) -> Arc<Self> {
         let is_current = earlier.published == table.published
             && earlier.interfaces == local.interfaces
-            && earlier.conflicts == local.port_conflicts;
+            && earlier.conflicts == local.port_conflicts
+            && earlier.default_clients == local.default_clients;
         if is_current {
             return Arc::clone(earlier);
         }
@@ -164,7 +187,12 @@ impl Listeners {
                 by_service.entry(share.service.clone()).or_default().push(*port);
             }
         }
+        let restricted = all
+            .iter()
+            .filter_map(|(port, listener)| listener.restriction(*port, local.default_clients.as_ref()));
         Arc::new(Self {
+            restricted: Arc::new(restricted.collect()),
+            default_clients: local.default_clients.clone(),
             needs_ranges: all
                 .iter()
                 .any(|(port, listener)| needs_ranges(port, listener.published.client_affinity)),

@@ -7,6 +7,7 @@
 
 mod bridge_settings;
 mod callers;
+mod clients;
 mod encryption;
 mod gateway_settings;
 mod interfaces;
@@ -36,6 +37,7 @@ use kernel::{
 use proto::model::{
     Mac, Network, NetworkId, NodeId, OverlayEncryption, Owner, Port, PortConfig, PortHandover, SubnetAddr,
     Vni, Workload, WorkloadId,
+    policy::{Clients, Policy},
 };
 
 use crate::{
@@ -49,14 +51,15 @@ use crate::{
 };
 
 pub use bridge_settings::BridgeSettings;
-pub use callers::{Callers, KnownCallers, admits};
+pub use callers::{Admission, CallerRules, Callers, KnownCallers, admission};
+pub use clients::{RestrictedPort, RestrictedPorts, effective_clients};
 pub use encryption::{Encryption, Pair, PairKey, TUNNEL_NETNS, Tunnel, TunnelPeer};
 pub use gateway_settings::{GatewaySettings, GatewaySubnets};
 pub use interfaces::{needs_gateway_bridge, way_out};
 pub use mesh::{Mesh, MeshPeer, MeshPeers};
 pub use mesh_ports::{MeshBackend, MeshPort, MeshPorts, MeshTargets};
 pub use peers::{Peer, Peers};
-pub use ports::{HostPort, PortTargets, PublishedPorts, Relayed};
+pub use ports::{HostPort, PortTargets, PublishedPorts, Relayed, RelayedClients};
 pub use senders::Senders;
 use sources::Sources;
 pub use underlay::{Underlay, UnderlayVpn, is_behind_nat, vxlan_sources};
@@ -167,6 +170,10 @@ pub struct LocalFacts {
     pub fast_path: bool,
     /// Addresses that members had until recently.
     pub former_members: BTreeSet<IpAddr>,
+    /// The sandboxes' rules. A task whose service is gone keeps them, and has none here if that was so at the daemon's start.
+    pub policies: BTreeMap<WorkloadId, Arc<Policy>>,
+    /// The swarm's default for published ports.
+    pub default_clients: Option<Clients>,
 }
 
 /// A network in use on this node.
@@ -343,6 +350,8 @@ pub struct Sandbox {
     pub guest: Option<i32>,
     /// Who may open connections to it over its overlays.
     pub callers: Callers,
+    /// It has rules for its way out, and gets no interface unless those hold.
+    pub is_confined: bool,
 }
 
 impl Sandbox {
@@ -444,7 +453,7 @@ impl NodeDesired {
                 }
             }
             let sandbox = interfaces::sandbox(s, local, underlay.gateway_mtu());
-            sandboxes.insert(id.clone(), Sandbox { callers: callers.of(s), ..sandbox });
+            sandboxes.insert(id.clone(), Sandbox { callers: callers.of(s, local), ..sandbox });
         }
         let links = links::open(local);
         for (workload, own, route) in links.iter().flat_map(links::OpenLink::routes) {
@@ -507,6 +516,17 @@ impl NodeDesired {
     /// All nodes for which frames are encrypted, by data-path address.
     pub fn others(&self) -> impl Iterator<Item = &IpAddr> {
         self.pairs().map(|(other, _)| other)
+    }
+
+    /// The tables with ports that not everybody may connect to.
+    pub fn restricted_ports(&self) -> impl Iterator<Item = (&String, &RestrictedPorts)> {
+        let (names, ports) = (&self.names, &self.ports);
+        let own = [
+            (&names.gateway_table, &ports.restricted_gateway),
+            (&names.bridge_table, &ports.restricted_bridges),
+        ];
+        let of_mesh = self.mesh.as_ref().map(|mesh| (&names.mesh_table, mesh.restricted()));
+        of_mesh.into_iter().chain(own).filter(|(_, ports)| !ports.is_empty())
     }
 
     /// The bridges of local networks.

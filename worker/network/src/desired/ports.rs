@@ -3,11 +3,20 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    sync::Arc,
 };
 
-use proto::model::{NetworkDriver, Port, PortConfig, Protocol, Side, WorkloadId};
+use ipnet::IpNet;
+use proto::model::{
+    GatewayMode, NetworkDriver, Port, PortConfig, Protocol, Side, WorkloadId,
+    policy::{Clients, PolicyMode, PortRange},
+};
 
-use super::{LocalFacts, LocalSandbox, links::OpenLink, way_out};
+use super::{
+    GatewaySubnets, LocalFacts, LocalSandbox, RestrictedPort, RestrictedPorts, effective_clients,
+    links::OpenLink, way_out,
+};
+use crate::flows::End;
 
 /// A port of this machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,6 +43,25 @@ pub struct Relayed {
     pub to: Vec<SocketAddr>,
     /// Rules translate at the same addresses, and leave only `::1` and link-local clients to the daemon.
     pub is_beside_rules: bool,
+    /// None = everybody.
+    pub clients: Option<RelayedClients>,
+}
+
+/// The relay goes by the same rule as the tables, since it goes on listening when they are flushed, or are not ours to make.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RelayedClients {
+    allowed: Clients,
+    /// The subnets of the machine's own containers.
+    containers: Vec<IpNet>,
+}
+
+impl RelayedClients {
+    /// Whether a client may connect to this address of the machine.
+    pub fn admit(&self, client: IpAddr, called: IpAddr) -> bool {
+        let is_machine = client.is_loopback() || client == called;
+        let is_container = self.containers.iter().any(|subnet| subnet.contains(&client));
+        is_machine || self.allowed.includes(client) || (is_container && self.allowed.includes(called))
+    }
 }
 
 /// All published ports of workloads, except those of the routing mesh.
@@ -51,6 +79,10 @@ pub struct PublishedPorts {
     pub linked: BTreeSet<(IpAddr, IpAddr, Protocol, Port)>,
     /// What the daemon carries itself.
     pub relayed: BTreeMap<WorkloadId, Vec<Relayed>>,
+    /// Those over the gateway bridge that not everybody may connect to.
+    pub restricted_gateway: RestrictedPorts,
+    /// The same on local bridges.
+    pub restricted_bridges: RestrictedPorts,
 }
 
 impl PublishedPorts {
@@ -64,8 +96,13 @@ impl PublishedPorts {
                 |port: &PortConfig| local.handover.side(port.protocol, port.published) == Some(Side::Docker);
             for port in s.host_ports.iter().filter(|port| !is_dockers(port)) {
                 let key = HostPort { protocol: port.protocol, port: port.published, addr: port.host_ip };
-                for relayed in relayed(local, s, key, port.target) {
+                let restricted = restriction(local, s, port);
+                let enforced = restricted.as_ref().filter(|port| port.mode == PolicyMode::Enforce);
+                for relayed in relayed(local, s, key, port.target, enforced.map(|port| &port.clients)) {
                     all.relayed.entry(s.workload.id.clone()).or_default().push(relayed);
+                }
+                if let Some(restricted) = restricted {
+                    all.restrict(local, s, port.target, restricted);
                 }
                 all.open_on_routed_networks(local, s, port);
                 if s.gateway_host.is_some() {
@@ -80,6 +117,36 @@ impl PublishedPorts {
             }
         }
         all
+    }
+
+    /// Restricts a port at the machine's addresses, and at those of the container where others can reach these.
+    fn restrict(&mut self, local: &LocalFacts, s: &LocalSandbox, target: Port, port: RestrictedPort) {
+        for endpoint in &s.workload.endpoints {
+            let network = s.networks.iter().find(|network| network.id == endpoint.network);
+            let Some(NetworkDriver::Bridge(options)) = network.map(|network| &network.spec.driver) else {
+                continue;
+            };
+            let is_routed = local.bridge_settings.direct_routing || !options.trusted.is_empty();
+            let reached = endpoint
+                .addrs
+                .iter()
+                .filter(|own| is_routed || options.mode(own.addr.is_ipv4()) != GatewayMode::Nat);
+            Arc::make_mut(&mut self.restricted_bridges).extend(reached.map(|own| RestrictedPort {
+                addr: Some(own.addr),
+                ports: PortRange::one(port.ports.protocol, target),
+                clients: port.clients.subnets().chain([own.subnet()]).collect(),
+                ..port.clone()
+            }));
+        }
+        let is_at_machine = [true, false].into_iter().any(|v4| behind(local, s, v4).is_some());
+        if is_at_machine {
+            let list = if s.gateway_host.is_some() {
+                &mut self.restricted_gateway
+            } else {
+                &mut self.restricted_bridges
+            };
+            port.append_to(Arc::make_mut(list));
+        }
     }
 
     /// Also on those that are not its way out.
@@ -131,6 +198,24 @@ impl PublishedPorts {
     }
 }
 
+fn restriction(local: &LocalFacts, s: &LocalSandbox, port: &PortConfig) -> Option<RestrictedPort> {
+    Some(RestrictedPort {
+        clients: effective_clients(port.from.as_ref(), local.default_clients.as_ref())?,
+        addr: port.host_ip,
+        ports: PortRange::one(port.protocol, port.published),
+        mode: local.policies.get(&s.workload.id).map(|policy| policy.mode).unwrap_or_default(),
+        server: End::of(&s.workload),
+    })
+}
+
+fn container_subnets(local: &LocalFacts) -> Vec<IpNet> {
+    let bridges =
+        local.networks.values().filter(|network| matches!(network.spec.driver, NetworkDriver::Bridge(_)));
+    let subnets = bridges.flat_map(|network| &network.allocation).flat_map(|allocation| &allocation.subnets);
+    let gateway = local.gateway.nets().into_iter().filter(|_| local.gateway != GatewaySubnets::default());
+    subnets.map(|subnet| subnet.subnet).chain(gateway).collect()
+}
+
 /// Whether the workload may be listening on this address of its own.
 fn listens(local: &LocalFacts, s: &LocalSandbox, addr: &IpAddr) -> bool {
     addr.is_ipv4() || !local.ipv4_only.contains(&s.workload.id)
@@ -149,7 +234,13 @@ fn behind(local: &LocalFacts, s: &LocalSandbox, v4: bool) -> Option<IpAddr> {
 }
 
 /// Where the daemon has to answer on a published port.
-fn relayed(local: &LocalFacts, s: &LocalSandbox, port: HostPort, target: Port) -> Vec<Relayed> {
+fn relayed(
+    local: &LocalFacts,
+    s: &LocalSandbox,
+    port: HostPort,
+    target: Port,
+    clients: Option<&Clients>,
+) -> Vec<Relayed> {
     let [four, six] = [true, false].map(|v4| behind(local, s, v4));
     let has_rules = |v4| s.gateway_host.is_some() || local.bridge_settings.filters(v4);
     let published = |all: IpAddr| Some(port.addr.unwrap_or(all)).filter(|on| on.is_ipv4() == all.is_ipv4());
@@ -168,6 +259,8 @@ fn relayed(local: &LocalFacts, s: &LocalSandbox, port: HostPort, target: Port) -
         at: SocketAddr::new(on, port.port),
         to: to(),
         is_beside_rules: translates_six && on.is_ipv6(),
+        clients: clients
+            .map(|allowed| RelayedClients { allowed: allowed.clone(), containers: container_subnets(local) }),
     };
     places.map(relay).collect()
 }

@@ -83,15 +83,20 @@ impl Directory {
         if let Some(cookie) = self.local.get(&(network.clone(), addr)) {
             return Some(self.sandboxes.get(cookie)?.end.clone());
         }
-        let table = self.table.networks.get(network)?;
-        match table.tasks.at(addr) {
-            // A container that was started by hand is announced as a service of its own name.
-            Some(task) if task.task_name == task.service_name => Some(End::Container(task.task_name.clone())),
-            Some(task) => Some(End::Service(task.service_name.clone())),
-            None => {
-                let full = table.services.names.reverse.get(&addr)?;
-                Some(End::Service(full.strip_suffix(&table.name)?.strip_suffix('.')?.to_owned()))
-            }
+        owner(&self.table, network, addr)
+    }
+}
+
+/// The service or container that has an address on a network with names.
+pub(super) fn owner(table: &ServiceTable, network: &NetworkId, addr: IpAddr) -> Option<End> {
+    let table = table.networks.get(network)?;
+    match table.tasks.at(addr) {
+        // A container that was started by hand is announced as a service of its own name.
+        Some(task) if task.task_name == task.service_name => Some(End::Container(task.task_name.clone())),
+        Some(task) => Some(End::Service(task.service_name.clone())),
+        None => {
+            let full = table.services.names.reverse.get(&addr)?;
+            Some(End::Service(full.strip_suffix(&table.name)?.strip_suffix('.')?.to_owned()))
         }
     }
 }
@@ -105,10 +110,13 @@ pub(super) fn flows(directories: [&Directory; 2], counted: &Counted) -> Vec<Flow
         End::Network(name) => directories.iter().all(|directory| !directory.overlays.contains(name)),
         peer => *peer == End::Outside,
     };
-    let known = |port: Port| (port != 0).then_some(port).into_iter().collect();
+    let known = |ports: &[Port]| ports.iter().copied().filter(|port| *port != 0).collect();
     if counted.accepted > 0 && is_from_outside {
         let outcomes = Outcomes { opened: counted.accepted.into(), ..Outcomes::default() };
-        flows.push(Flow { ports: known(counted.own_port), ..Flow::new(End::Outside, own.clone(), outcomes) });
+        flows.push(Flow {
+            ports: known(&[counted.own_port]),
+            ..Flow::new(End::Outside, own.clone(), outcomes)
+        });
     }
     let outcomes = Outcomes {
         opened: counted.opened.into(),
@@ -117,7 +125,7 @@ pub(super) fn flows(directories: [&Directory; 2], counted: &Counted) -> Vec<Flow
     };
     if outcomes != Outcomes::default() {
         flows.push(Flow {
-            ports: known(counted.peer_port),
+            ports: known(&counted.peer_ports),
             last_failed: counted.last_failed,
             ..Flow::new(own, peer, outcomes)
         });

@@ -70,6 +70,7 @@ fn tables(desired: &NodeDesired) -> BTreeMap<Ns, Vec<String>> {
         &names.vxlan_table,
         &names.clear_table,
         &names.transit_table,
+        &names.egress_table,
     ];
     let mut all = BTreeMap::from([(Ns::Host, Vec::from(host.map(String::clone)))]);
     let mut add = |ns, table: &str| all.entry(ns).or_default().push(table.to_owned());

@@ -3,8 +3,12 @@
 //! The kernel counts connections by namespace and address. Addresses change hands, so the reconciler takes these counts
 //! after each pass, every few seconds, and when somebody asks (`collector`), gives their ends names (`directory`), and adds them to [`Flows`]. A connection counts where it
 //! is opened; one from outside, where it is accepted. The counters of rules are read when somebody asks (`drops`).
+//!
+//! What crosses the `border` is noted by rules instead, with addresses and ports, and kept as `crossings`.
 
+mod border;
 mod collector;
+mod crossings;
 mod directory;
 mod drops;
 mod history;
@@ -12,14 +16,16 @@ mod reason;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     num::NonZeroUsize,
     sync::Arc,
 };
 
 use parking_lot::Mutex;
 
+pub(crate) use border::BorderCollector;
 pub(crate) use collector::Collector;
+pub use crossings::{Crossing, MAX_CROSSINGS, Remote, Tally, Transport, Verdict};
 use ebpf::mesh::MeshPrograms;
 pub use ebpf::{
     connections::{ConnectionCounter, ListenerReports, UNCOUNTED_PRIORITY},
@@ -29,6 +35,9 @@ use lru::LruCache;
 use proto::model::{Port, Timestamp, Workload};
 pub use reason::DropReason;
 
+pub use crate::plan::rulesets::records::UNCOUNTED_HOP_LIMIT;
+
+use crossings::Crossings;
 use drops::Drops;
 use history::History;
 pub use history::{Failure, KEPT_MINUTES};
@@ -72,7 +81,7 @@ pub struct Flow {
     pub to: End,
     /// How many.
     pub outcomes: Outcomes,
-    /// The server's. They are sampled every few seconds, so one that is seldom used may be missing.
+    /// The server's: the last eight. For clients from outside they are sampled every few seconds.
     pub ports: BTreeSet<Port>,
     last_failed: Option<SocketAddr>,
 }
@@ -97,13 +106,34 @@ pub struct Outcomes {
 /// What this node has counted.
 pub struct Flows {
     pairs: Mutex<LruCache<(End, End), History>>,
+    crossings: Mutex<Crossings>,
     drops: Mutex<Drops>,
     fast_path: Option<Arc<MeshPrograms>>,
 }
 
 impl Flows {
     fn new(fast_path: Option<Arc<MeshPrograms>>) -> Self {
-        Self { pairs: Mutex::new(LruCache::new(PAIRS)), drops: Mutex::default(), fast_path }
+        Self {
+            pairs: Mutex::new(LruCache::new(PAIRS)),
+            crossings: Mutex::new(Crossings::new()),
+            drops: Mutex::default(),
+            fast_path,
+        }
+    }
+
+    /// Counts what has crossed the border at this address.
+    pub fn cross(&self, crossing: Crossing, addr: Option<IpAddr>, count: u64) {
+        self.crossings.lock().add(crossing, addr, count, Timestamp::now());
+    }
+
+    /// All since the daemon's start.
+    pub fn crossings(&self) -> Vec<(Crossing, Tally)> {
+        self.crossings.lock().list()
+    }
+
+    /// The callers that have had more than [`MAX_CROSSINGS`].
+    pub fn incomplete_callers(&self) -> Vec<End> {
+        self.crossings.lock().incomplete()
     }
 
     fn add(&self, flows: impl IntoIterator<Item = Flow>) {

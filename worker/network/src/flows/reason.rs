@@ -31,6 +31,14 @@ reasons! {
     CallerNotAllowed "caller-not-allowed",
     /// To a service that restricts its callers, from an address that this node does not know yet.
     CallerUnknown "caller-unknown",
+    /// To a published port, from a client that its `from` or the swarm's default excludes.
+    ClientNotAllowed "client-not-allowed",
+    /// From a container to where its `--allow-to` does not let it go.
+    DestinationNotAllowed "destination-not-allowed",
+    /// From a container with rules for its way out, but not from its own address.
+    ForgedSource "forged-source",
+    /// To the outside, without an egress address of its family that a node holds.
+    NoEgressAddress "no-egress-address",
     /// To a container's own address on a bridge, instead of a published port.
     NotPublished "not-published",
     /// Through a host that forwards only for containers, and neither from one nor to one.

@@ -176,9 +176,9 @@ fn plan<'a>(p: &Planner<'a>, network: &'a DesiredNetwork) -> Unit {
     unit
 }
 
-fn layers(desired: &NodeDesired) -> Layers {
-    let ports = elements::host_ports(&desired.ports.bridges);
-    vec![elements::bridges(desired).into(), ports.into()]
+fn layers(p: &Planner<'_>) -> Layers {
+    let (ports, clients) = (elements::host_ports(&p.desired.ports.bridges), &p.content.bridge_clients.value);
+    vec![elements::bridges(p.desired).into(), ports.into(), clients.elements.clone()]
 }
 
 /// Whether there are bridges, and rules for them are ours to make.
@@ -200,8 +200,9 @@ pub(super) fn plan_table(p: &Planner<'_>) -> Unit {
     let mut d = Diff { ns: &ns, seen: p.observed.ns(&ns), steps: &mut unit.steps };
     if has_table(desired) {
         let ruleset = rulesets::bridges(&desired.names, &desired.bridge_settings, has_exceptions(desired));
+        let ruleset = p.content.bridge_clients.value.added_to(ruleset);
         let ruleset = rulesets::before_dockerd(ruleset, desired.shares_ports);
-        unit.known.tables.extend([d.table(&ruleset, layers(desired), p.known, |_| true)]);
+        unit.known.tables.extend([d.table(&ruleset, layers(p), p.known, |_| true)]);
     } else if desired.settled {
         d.no_table(Family::Inet, &desired.names.bridge_table);
     }
@@ -213,7 +214,7 @@ pub(super) fn update_table(p: &Planner<'_>) -> Unit {
     let mut unit = Unit::new(UnitKey::Bridges);
     if has_table(p.desired) {
         let key = (Ns::Host, Family::Inet, p.desired.names.bridge_table.clone());
-        p.known_update(&mut unit, key, layers(p.desired));
+        p.known_update(&mut unit, key, layers(p));
     }
     unit
 }

@@ -12,14 +12,14 @@ use persistent::{Change, changes};
 use proto::model::{Mac, NetworkId, OverlayEncryption, WorkloadId};
 
 use super::{
-    Forwarding, Layer, TableKey, balancer, elements, known::Neighbour, mesh, mesh_replies, names::Marks,
-    rulesets, tunnel,
+    Forwarding, Layer, TableKey, balancer, callers, clients::ClientFilter, elements, known::Neighbour, mesh,
+    mesh_replies, names::Marks, rulesets, tunnel,
 };
 use crate::{
     cursor::changed_keys,
     desired::{
         Callers, DriverState, KnownCallers, Mesh, MeshPeer, MeshPeers, MeshPorts, NodeDesired, Peer, Peers,
-        Senders, Translation, Underlay,
+        RestrictedPorts, Senders, Translation, Underlay,
     },
     services::NetworkTable,
 };
@@ -35,6 +35,9 @@ pub(super) struct Content {
     /// The virtual IPs of each network, which its load balancer and the sandboxes' tables share.
     pub services: BTreeMap<NetworkId, Made<Arc<NetworkTable>, Layer>>,
     pub callers: BTreeMap<WorkloadId, Made<KnownCallers, Layer>>,
+    pub mesh_clients: Made<RestrictedPorts, ClientFilter>,
+    pub gateway_clients: Made<RestrictedPorts, ClientFilter>,
+    pub bridge_clients: Made<RestrictedPorts, ClientFilter>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -49,6 +52,13 @@ struct Settings {
 pub(super) struct Made<S, T> {
     source: S,
     pub value: T,
+}
+
+impl Made<RestrictedPorts, ClientFilter> {
+    fn following(&self, ports: &RestrictedPorts) -> Self {
+        let value = if self.source == *ports { self.value.clone() } else { ClientFilter::of(ports) };
+        Self { source: Arc::clone(ports), value }
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -94,6 +104,13 @@ impl Content {
             overlays: before.overlays_following(desired),
             services: before.services_following(desired, observed),
             callers: before.callers_following(desired),
+            mesh_clients: desired
+                .mesh
+                .as_ref()
+                .map(|mesh| before.mesh_clients.following(mesh.restricted()))
+                .unwrap_or_default(),
+            gateway_clients: before.gateway_clients.following(&desired.ports.restricted_gateway),
+            bridge_clients: before.bridge_clients.following(&desired.ports.restricted_bridges),
         }
     }
 
@@ -172,12 +189,12 @@ impl Content {
         // The tasks of one service share theirs.
         let mut distinct: Vec<Made<KnownCallers, Layer>> = Vec::new();
         for (id, sandbox) in &desired.sandboxes {
-            let Callers::Known(known) = &sandbox.callers else { continue };
+            let Callers::Known(known, _) = &sandbox.callers else { continue };
             let shared = distinct.iter().find(|made| made.source.ptr_eq(known)).cloned();
             let made = shared.unwrap_or_else(|| {
                 let Made { source, value } = self.callers.get(id).cloned().unwrap_or_default();
                 let value =
-                    value.following(changes(&source, known), |addr, is_in| elements::caller(*addr, *is_in));
+                    value.following(changes(&source, known), |addr, ports| callers::elements(*addr, ports));
                 distinct.push(Made { source: known.clone(), value: value.clone() });
                 Made { source: known.clone(), value }
             });

@@ -95,8 +95,9 @@ pub(super) fn plan(p: &Planner<'_>) -> Unit {
     d.addrs(bridge, seen, &own.into_iter().filter(|own| own.addr.is_ipv4() || ipv6).collect());
     d.up(bridge, seen);
     let ruleset = rulesets::gateway(names, &desired.gateway, desired.gateway_settings);
+    let ruleset = p.content.gateway_clients.value.added_to(ruleset);
     let ruleset = rulesets::before_dockerd(ruleset, desired.shares_ports);
-    let known = d.table(&ruleset, table_layers(desired), p.known, |_| true);
+    let known = d.table(&ruleset, table_layers(p), p.known, |_| true);
     neighbours::plan(&mut d);
     unit.known.tables.extend([known]);
     unit
@@ -113,14 +114,15 @@ pub(crate) fn removal(names: &Names, host: &NsObserved) -> Vec<Step> {
     steps
 }
 
-fn table_layers(desired: &NodeDesired) -> Layers {
-    vec![elements::host_ports(&desired.ports.gateway).into(), elements::shadowed(desired).into()]
+fn table_layers(p: &Planner<'_>) -> Layers {
+    let (ports, clients) = (elements::host_ports(&p.desired.ports.gateway), &p.content.gateway_clients.value);
+    vec![ports.into(), elements::shadowed(p.desired).into(), clients.elements.clone()]
 }
 
 /// Updates only the elements.
 pub(super) fn update(p: &Planner<'_>) -> Unit {
     let mut unit = Unit::new(UnitKey::Gateway);
     let key = (Ns::Host, Family::Inet, p.desired.names.gateway_table.clone());
-    p.known_update(&mut unit, key, table_layers(p.desired));
+    p.known_update(&mut unit, key, table_layers(p));
     unit
 }

@@ -31,7 +31,7 @@ use proto::model::{Mac, SubnetAddr};
 use super::{
     DeviceKey, Forwarding, Layers, Obstacle, Planner, TableKey, Unit, UnitKey,
     diff::{Diff, disable_ipv6},
-    elements,
+    egress_address, elements,
     known::Neighbour,
     mesh_replies, mesh_rules, policy, rulesets,
 };
@@ -86,6 +86,8 @@ pub(super) fn same_shape(old: &NodeDesired, new: &NodeDesired) -> bool {
         == (&new.id, new.vni, new.mtu, new.mac, &new.addrs, &new.subnets)
         && same_bridges
         && old.needs_ranges() == new.needs_ranges()
+        && old.restricted() == new.restricted()
+        && old.egress_addrs.is_empty() == new.egress_addrs.is_empty()
 }
 
 fn device_key(desired: &NodeDesired) -> DeviceKey {
@@ -112,7 +114,16 @@ fn egress_layers(p: &Planner<'_>) -> Layers {
 fn layers(p: &Planner<'_>, mesh: &Mesh) -> Layers {
     let content = &p.content.mesh;
     let own = elements::mesh(p.desired, mesh).into();
-    vec![own, content.peer_elements.clone(), content.hairpins.clone(), content.port_elements.clone()]
+    let (exits, clients) =
+        (egress_address::elements(mesh).into(), p.content.mesh_clients.value.elements.clone());
+    vec![
+        own,
+        content.peer_elements.clone(),
+        content.hairpins.clone(),
+        content.port_elements.clone(),
+        exits,
+        clients,
+    ]
 }
 
 fn routes(desired: &NodeDesired, mesh: &Mesh) -> BTreeSet<Route> {
@@ -222,6 +233,7 @@ pub(super) fn plan(p: &Planner<'_>) -> Unit {
     let egress = d.table(&ruleset, netdev, p.known, is_whole);
     let ruleset =
         rulesets::mesh(names, &desired.gateway, mesh, desired.marks, &desired.underlay, checks_reverse_paths);
+    let ruleset = p.content.mesh_clients.value.added_to(ruleset);
     let ruleset = rulesets::before_dockerd(ruleset, desired.shares_ports);
     let table = d.table(&ruleset, inet, p.known, |_| true);
     // Last, because they lead over the machine's own devices, which may go down at any moment.

@@ -9,6 +9,8 @@
 //! * `gateway`, `mesh`, `underlay`, `encryption`, `tunnel`, [`vpn`], [`wireguard`], `balancer`, `sandbox`, `resolver`, `callers`, `firewall`: one
 //!   planner per kind of object. [`sockets`]: the maps of the eBPF programs that translate virtual IPs at sockets. `fast_path`: the same for
 //!   those of the mesh.
+//! * The border: `clients` of published ports, containers' way out (`egress`), and the holder's part of an `egress_address`. Their rules
+//!   are elements of a `classifier`.
 //! * `mesh_rules`: the mesh's routing rules among those of others. `neighbours`: the size of the kernel's neighbour tables.
 //! * `removals`: what a node leaves in the kernel while it does not know the swarm yet.
 //! * `driver`: the table of network drivers. `bridge`, `lan`, `overlay`: the drivers. `plugin`: interfaces from plugins.
@@ -27,9 +29,13 @@ mod balance;
 pub(crate) mod balancer;
 mod bridge;
 mod callers;
+mod classifier;
+mod clients;
 mod content;
 mod diff;
 pub(crate) mod driver;
+pub(crate) mod egress;
+pub(crate) mod egress_address;
 pub mod elements;
 mod encryption;
 pub(crate) mod fast_path;
@@ -98,6 +104,8 @@ pub enum UnitKey {
     Sandbox(WorkloadId),
     /// Virtual IPs and resolvers of all sandboxes that translate at their sockets.
     Sockets,
+    /// The tables with containers' rules for their way out.
+    Egress,
     /// The administrator's table (`rn-user`).
     User,
     /// Our rules in other firewalls' forward chains.
@@ -139,6 +147,7 @@ impl fmt::Display for UnitKey {
             UnitKey::Balancer(id) => write!(f, "load balancer of network {id}"),
             UnitKey::Sandbox(id) => write!(f, "sandbox of {} {id}", id.kind()),
             UnitKey::Sockets => f.write_str("virtual addresses at sockets"),
+            UnitKey::Egress => f.write_str("rules for containers' way out"),
             UnitKey::User => f.write_str("administrator's table"),
             UnitKey::Firewall => f.write_str("other firewalls"),
         }
@@ -215,6 +224,7 @@ impl Focus {
         let mut keys = BTreeSet::new();
         if (old.gateway, old.gateway_settings) != (new.gateway, new.gateway_settings)
             || old.names != new.names
+            || old.ports.restricted_gateway != new.ports.restricted_gateway
         {
             keys.insert(UnitKey::Gateway);
         }
@@ -222,7 +232,10 @@ impl Focus {
             keys.extend([UnitKey::Mesh, UnitKey::Policy]);
         }
         let (had, has) = (old.bridges().next().is_some(), new.bridges().next().is_some());
-        if had != has || old.names != new.names || bridge::has_exceptions(old) != bridge::has_exceptions(new)
+        if had != has
+            || old.names != new.names
+            || bridge::has_exceptions(old) != bridge::has_exceptions(new)
+            || old.ports.restricted_bridges != new.ports.restricted_bridges
         {
             keys.insert(UnitKey::Bridges);
         }
@@ -323,7 +336,7 @@ pub fn scope(desired: &NodeDesired, known: &Known, focus: &Focus) -> Scope {
                 Translation::Table => (Family::Inet, rulesets::SANDBOX_TABLE),
                 Translation::Sockets => resolver::TABLE,
             }];
-            if matches!(sandbox.callers, Callers::Known(_)) {
+            if matches!(sandbox.callers, Callers::Known(..)) {
                 tables.push((Family::Inet, rulesets::CALLERS_TABLE));
             }
             look(&sandbox.netns.clone().into(), Links::All, vec![], &tables);

@@ -31,6 +31,8 @@ pub struct Names {
     pub transit_table: String,
     /// Table that marks replies for the host's routing rules.
     pub policy_table: String,
+    /// Tables (`inet` and `bridge`) with containers' rules for their way out.
+    pub egress_table: String,
     /// Number of the mesh's routing table, selected only by mark.
     pub mesh_routes: u32,
     /// The table for tasks' replies to the node at which a request has entered.
@@ -59,6 +61,7 @@ impl Names {
             clear_table: "rn-clear".into(),
             transit_table: "rn-transit".into(),
             policy_table: "rn-policy".into(),
+            egress_table: "rn-egress".into(),
             mesh_routes,
             peer_routes,
             client_routes,
@@ -85,6 +88,7 @@ impl Names {
             clear_table: format!("rn-clear-{tag}"),
             transit_table: format!("rn-transit-{tag}"),
             policy_table: format!("rn-policy-{tag}"),
+            egress_table: format!("rn-egress-{tag}"),
             mesh_routes,
             peer_routes,
             client_routes,

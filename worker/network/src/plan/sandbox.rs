@@ -41,6 +41,7 @@ impl Sandbox {
             && (&self.fast_path, &self.shadowed, self.is_inherited)
                 == (&other.fast_path, &other.shadowed, other.is_inherited)
             && discriminant(&self.callers) == discriminant(&other.callers)
+            && self.callers.rules() == other.callers.rules()
     }
 }
 
@@ -302,6 +303,7 @@ fn namespace(sandbox: &Sandbox, ns: &Ns, ipv6: Ipv6) -> Vec<Step> {
 
 pub(super) fn plan(p: &Planner<'_>, sandbox: &Sandbox) -> Unit {
     let mut unit = Unit::new(UnitKey::Sandbox(sandbox.workload.clone()));
+    unit.after = sandbox.is_confined.then_some(UnitKey::Egress);
     let (desired, observed) = (p.desired, p.observed);
     let names = &desired.names;
     let ns = Ns::Path(sandbox.netns.clone());

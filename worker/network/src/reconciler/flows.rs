@@ -12,10 +12,13 @@ use std::{
 use gossip::{EndpointRecord, EndpointState, PeerView};
 use ipnet::IpNet;
 use kernel::{ConntrackFilter, IpFamily, Ns, Step};
-use proto::model::{NetworkId, Port, Protocol, WorkloadId};
+use proto::model::{
+    NetworkId, Port, Protocol, WorkloadId,
+    policy::{PolicyMode, Ports},
+};
 
 use crate::{
-    desired::{Callers, KnownCallers, MeshPorts, NodeDesired, Translation},
+    desired::{Admission, CallerRules, Callers, KnownCallers, MeshPorts, NodeDesired, Translation},
     plan::balancer,
 };
 
@@ -128,17 +131,22 @@ fn changed_udp_ports(before: &NodeDesired, now: &NodeDesired) -> BTreeSet<(Port,
     changed
 }
 
-/// Callers that could open connections to a task before but cannot any more.
+/// Callers that could open some connections to a task before, and cannot any more.
 fn newly_denied(before: &Callers, now: &Callers) -> Vec<IpAddr> {
-    let Callers::Known(now) = now else { return Vec::new() };
-    let unknown = KnownCallers::new();
-    let (before, could_all) = match before {
+    let Callers::Known(now, CallerRules { mode: PolicyMode::Enforce, .. }) = now else { return Vec::new() };
+    let (unknown, everything) = (KnownCallers::new(), Admission::from([Ports::All]));
+    let (before, at_first) = match before {
         Callers::Unsaid => return Vec::new(),
-        Callers::All => (&unknown, true),
-        Callers::Known(before) => (before, false),
+        Callers::All | Callers::Known(_, CallerRules { mode: PolicyMode::Audit, .. }) => {
+            (&unknown, Some(&everything))
+        }
+        Callers::Known(before, _) => (before, None),
     };
-    let denied = persistent::changes(before, now).filter(|change| change.new == Some(&false));
-    denied.filter(|change| could_all || change.old == Some(&true)).map(|change| *change.key).collect()
+    let has_lost = |old: &Admission, new: &Admission| !new.contains(&Ports::All) && !old.is_subset(new);
+    let denied = persistent::changes(before, now).filter(|change| {
+        change.old.or(at_first).zip(change.new).is_some_and(|(old, new)| has_lost(old, new))
+    });
+    denied.map(|change| *change.key).collect()
 }
 
 /// Connections of a sandbox with translation at sockets whose destination is gone.

@@ -35,7 +35,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     assigned::Assigned,
-    desired::{BridgeSettings, DnsPorts, GatewaySubnets, Interface, PairKey, Underlay},
+    desired::{
+        BridgeSettings, DnsPorts, GatewaySubnets, Interface, PairKey, RestrictedPort, RestrictedPorts,
+        Underlay,
+    },
+    egress::Egress,
     error::{Fault, NetworkError, UnitFailure},
     flows::{ConnectionCounter, Flows},
     keys::DataKeys,
@@ -53,6 +57,7 @@ mod gateway;
 mod handover;
 mod membership;
 mod pairs;
+mod policies;
 mod port_conflict;
 mod ports;
 mod relay;
@@ -193,6 +198,8 @@ pub struct Status {
     pub worn_key: bool,
     /// Host-mode ports of workloads that are bound.
     pub host_ports: BTreeMap<WorkloadId, Vec<PortConfig>>,
+    /// The published ports that not everybody may connect to, table by table.
+    pub restricted_ports: Vec<RestrictedPorts>,
     /// The gateway bridge's subnets; the default if it has not been needed since this start.
     pub gateway: GatewaySubnets,
     /// The host number that was assigned there last.
@@ -204,6 +211,17 @@ pub struct Status {
 }
 
 impl Status {
+    /// The rule for a port of the machine, at this address or at any.
+    pub fn restriction(
+        &self,
+        addr: Option<IpAddr>,
+        protocol: Protocol,
+        port: Port,
+    ) -> Option<&RestrictedPort> {
+        let mut all = self.restricted_ports.iter().flat_map(|ports| ports.iter());
+        all.find(|rule| rule.ports.contains(protocol, port) && addr.is_none_or(|addr| rule.is_at(addr)))
+    }
+
     /// Problems that this node cannot solve by itself.
     pub fn faults(&self) -> Vec<Fault> {
         let ports = self.port_conflicts.iter().cloned().map(Fault::Port);
@@ -252,6 +270,7 @@ pub struct Reconciler {
     table: Arc<ArcSwap<ServiceTable>>,
     status: watch::Receiver<Arc<Status>>,
     flows: Arc<Flows>,
+    egress: Arc<Egress>,
 }
 
 impl Reconciler {
@@ -261,13 +280,13 @@ impl Reconciler {
         let mut state = State::new(config, kernel);
         // A locked manager can only restore tables that it has seen, so they are copied before the daemon says that it is ready.
         state.hold();
-        let flows = state.flows();
+        let (flows, egress) = (state.flows(), state.egress());
         let (requests, inbox) = mpsc::unbounded_channel();
         let table = Arc::new(ArcSwap::default());
         let (status_out, status) = watch::channel(Arc::new(state.status()));
         let control_loop = ControlLoop::new(state, schedule, inbox, Arc::clone(&table), status_out);
         tokio::spawn(control_loop.run(shutdown));
-        Self { requests, table, status, flows }
+        Self { requests, table, status, flows, egress }
     }
 
     /// Starts or resumes a membership. Removes sandboxes on its networks that are not to be kept, and returns once the
@@ -391,6 +410,11 @@ impl Reconciler {
     /// Connections and dropped packets.
     pub fn flows(&self) -> Arc<Flows> {
         Arc::clone(&self.flows)
+    }
+
+    /// Containers' way out, for the resolver.
+    pub fn egress(&self) -> &Arc<Egress> {
+        &self.egress
     }
 
     /// The status after each pass.

@@ -27,7 +27,7 @@ use tokio::{
 };
 
 use super::splice;
-use crate::desired::Relayed;
+use crate::desired::{Relayed, RelayedClients};
 
 /// Most connections, or UDP clients, of one port at a time. Further connections wait, further clients are ignored.
 const MOST_FLOWS: usize = 2048;
@@ -57,7 +57,14 @@ pub(super) struct Relays {
 /// A listening socket. Fields are dropped in this order.
 struct Front<S> {
     socket: S,
+    clients: Option<RelayedClients>,
     _open: mpsc::Sender<()>,
+}
+
+impl<S> Front<S> {
+    fn admits(&self, client: IpAddr, called: IpAddr) -> bool {
+        self.clients.as_ref().is_none_or(|clients| clients.admit(client, called))
+    }
 }
 
 impl Relays {
@@ -92,12 +99,14 @@ fn start(
     reserved.set_reuse_address(true)?;
     let socket = listen(relayed);
     reserved.set_reuse_address(false)?;
-    let to = relayed.to.clone();
+    let (to, clients) = (relayed.to.clone(), relayed.clients.clone());
     match relayed.port.protocol {
         Protocol::Udp => {
-            tasks.spawn(datagrams(Front { socket: UdpSocket::from_std(socket?.into())?, _open }, to))
+            tasks.spawn(datagrams(Front { socket: UdpSocket::from_std(socket?.into())?, clients, _open }, to))
         }
-        _ => tasks.spawn(streams(Front { socket: TcpListener::from_std(socket?.into())?, _open }, to)),
+        _ => {
+            tasks.spawn(streams(Front { socket: TcpListener::from_std(socket?.into())?, clients, _open }, to))
+        }
     };
     Ok(())
 }
@@ -152,10 +161,14 @@ fn listen(&Relayed { port, at, is_beside_rules, .. }: &Relayed) -> io::Result<So
 async fn streams(front: Front<TcpListener>, to: Vec<SocketAddr>) {
     let room = Arc::new(Semaphore::new(MOST_FLOWS));
     while let Ok(place) = Arc::clone(&room).acquire_owned().await {
-        let Ok((client, _)) = front.socket.accept().await else {
+        let Ok((client, from)) = front.socket.accept().await else {
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
+        if !client.local_addr().is_ok_and(|called| front.admits(from.ip(), called.ip())) {
+            _ = SockRef::from(&client).set_linger(Some(Duration::ZERO));
+            continue;
+        }
         let Ok(share) = ALL_FLOWS.try_acquire() else { continue };
         let to = to.clone();
         tokio::spawn(async move {
@@ -185,6 +198,13 @@ struct Client {
     asked: IpAddr,
 }
 
+impl Client {
+    fn addr(&self) -> Option<IpAddr> {
+        let v4 = self.from.as_sockaddr_in().map(|from| from.ip().into());
+        v4.or_else(|| self.from.as_sockaddr_in6().map(|from| from.ip().into()))
+    }
+}
+
 async fn datagrams(front: Front<UdpSocket>, to: Vec<SocketAddr>) {
     let Some(&to) = to.first() else { return };
     let (front, mut buffer) = (Arc::new(front), Vec::new());
@@ -203,7 +223,11 @@ async fn datagrams(front: Front<UdpSocket>, to: Vec<SocketAddr>) {
         };
         let back: &Arc<UdpSocket> = match flows.entry(client) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(_) if is_full => continue,
+            Entry::Vacant(_)
+                if is_full || !client.addr().is_some_and(|from| front.admits(from, client.asked)) =>
+            {
+                continue;
+            }
             Entry::Vacant(new) => {
                 let Ok(share) = ALL_FLOWS.try_acquire() else { continue };
                 let Ok(back) = connect(to).await.map(Arc::new) else { continue };

@@ -1,62 +1,16 @@
 //! Published ports of the routing mesh. They depend on services and on this node's labels, but not on tasks.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-    sync::Arc,
-};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
-use proto::model::{Node, Port, PortConfig, Protocol, PublishMode, ServiceId, ServiceOutline};
+pub use proto::model::policy::PortRange;
+use proto::model::{
+    Node, Port, PortConfig, Protocol, PublishMode, ServiceId, ServiceOutline,
+    policy::{Clients, PolicyMode},
+};
 
 /// From this length on, consecutive ports are handled as one range. Shorter ones are cheaper as single ports, see
 /// `plan/rulesets/ranges.rs`.
 pub const LONG: usize = 16;
-
-/// One port, or a long range, of one protocol.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct PortRange {
-    /// The transport.
-    pub protocol: Protocol,
-    /// The first port.
-    pub first: Port,
-    /// The last port, inclusive.
-    pub last: Port,
-}
-
-impl PortRange {
-    /// A single port.
-    pub const fn one(protocol: Protocol, port: Port) -> Self {
-        Self { protocol, first: port, last: port }
-    }
-
-    /// Whether it is a single port.
-    pub const fn is_one(self) -> bool {
-        self.first == self.last
-    }
-
-    /// Whether it has this port.
-    pub fn contains(self, protocol: Protocol, port: Port) -> bool {
-        self.protocol == protocol && (self.first..=self.last).contains(&port)
-    }
-
-    /// The rest of the range without some ports.
-    pub fn without(self, taken: &BTreeSet<Port>) -> Vec<Self> {
-        let (mut left, mut first) = (Vec::new(), self.first);
-        for gap in taken.range(self.first..=self.last) {
-            if first < *gap {
-                left.push(Self { first, last: gap - 1, ..self });
-            }
-            match gap.checked_add(1) {
-                Some(next) => first = next,
-                None => return left,
-            }
-        }
-        if first <= self.last {
-            left.push(Self { first, ..self });
-        }
-        left
-    }
-}
 
 /// Merges consecutive ports for which `alike` is true. Yields the first and last port, and the value of the first.
 pub fn runs<T>(ports: &[(Port, T)], alike: impl Fn(&(Port, T), &(Port, T)) -> bool) -> Vec<(Port, Port, &T)> {
@@ -103,6 +57,9 @@ pub struct Share {
     pub weight: u16,
     /// The port on which its tasks listen; for a range, the first of the same ports.
     pub target: Port,
+    /// See [`PortConfig::from`].
+    pub from: Option<Clients>,
+    pub mode: PolicyMode,
 }
 
 /// A port published through the routing mesh.
@@ -120,7 +77,8 @@ impl PublishedPort {
     /// Whether this port and the next can form a range: same ports at the tasks, same options.
     fn can_merge((port, this): &(Port, Self), (next, other): &(Port, Self)) -> bool {
         let share = |(a, b): (&Share, &Share)| {
-            (a.target, b.target) == (*port, *next) && (&a.service, a.weight) == (&b.service, b.weight)
+            (a.target, b.target) == (*port, *next)
+                && (&a.service, a.weight, &a.from) == (&b.service, b.weight, &b.from)
         };
         this.shares.len() == other.shares.len()
             && this.shares.iter().zip(&other.shares).all(share)
@@ -151,6 +109,8 @@ pub(super) fn compute<'a>(
                 service_name: service.name.clone(),
                 weight: port.mesh.weight,
                 target: port.target,
+                from: port.from.clone(),
+                mode: PolicyMode::of(&service.labels),
             };
             let place = single.entry((port.protocol, PublishedAt::of(port))).or_default();
             let published = place.entry(port.published).or_insert_with(|| PublishedPort {

@@ -7,8 +7,8 @@ use proto::{
     error::ApiError,
     model::{
         BRIDGE_NETWORK, ContainerId, ContainerView, CreateOptions, Definition, EndpointSettings, Event,
-        EventKind, LogDriver, Mount, MountKind, NetworkMode, OF_CONTAINER, PortConfig, Routing, RunState,
-        Timestamp,
+        EventKind, Level, LogDriver, Mount, MountKind, NetworkMode, OF_CONTAINER, PortConfig, Routing,
+        RunState, Timestamp, policy::Policy,
     },
     rules,
 };
@@ -165,8 +165,30 @@ fn complete(
         &options.volume_driver,
     );
     definition.networks.iter().try_for_each(|wanted| containers.0.networks.check(wanted))?;
+    check_policy(containers, definition)?;
     definition.created_at = Timestamp::now();
     resolve_references(containers, definition).map(|()| pin)
+}
+
+/// Refuses rules that could not hold on this machine.
+fn check_policy(containers: &Containers, definition: &Definition) -> Result<(), ApiError> {
+    let object = format!("container {}", definition.name).trim_end().to_owned();
+    let policy = Policy::of_container(&definition.spec.labels).map_err(|invalid| invalid.of(&object))?;
+    for network in definition.networks.iter().filter_map(|wanted| containers.0.networks.find(&wanted.network))
+    {
+        rules::policy::on_network(&object, &policy, &network.spec)?;
+    }
+    let (assigned, _) = containers.0.network.snapshot();
+    match policy.egress_addrs.iter().find(|addr| !assigned.policy.egress_addrs.contains(addr)) {
+        Some(addr) => Err(ApiError::precondition(format!(
+            "{object}: the egress address {addr} is no floating address of this machine's swarm"
+        ))
+        .help(format!(
+            "create it on a manager, at cluster level {} or higher: rnctl address create {addr}",
+            Level::BORDER
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Leaves one endpoint of a local network that is listed both by name and by id: the first that has settings.

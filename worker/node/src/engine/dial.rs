@@ -11,7 +11,10 @@ use std::{
 use concurrency::blocking;
 use dns::stub::{self, Found};
 use kernel::{Ns, cgroup_socket, listeners::Listeners, netns};
-use network::{flows::UNCOUNTED_PRIORITY, services::ServiceTable};
+use network::{
+    flows::{UNCOUNTED_HOP_LIMIT, UNCOUNTED_PRIORITY},
+    services::ServiceTable,
+};
 use nix::sys::socket::{AddressFamily, SockType, setsockopt, sockopt};
 use proto::{
     error::ApiError,
@@ -117,6 +120,11 @@ impl Engine {
                 netns::in_ns(&namespace(container), || cgroup_socket::open(group.as_deref(), family, kind))??;
             // Without the right to set it, the connection merely counts as one of the container's.
             let _ = setsockopt(&socket, sockopt::Priority, &UNCOUNTED_PRIORITY);
+            let _ = if family == AddressFamily::Inet {
+                setsockopt(&socket, sockopt::Ipv4Ttl, &UNCOUNTED_HOP_LIMIT)
+            } else {
+                setsockopt(&socket, sockopt::Ipv6Ttl, &UNCOUNTED_HOP_LIMIT)
+            };
             Ok(socket)
         })
     }

@@ -3,6 +3,7 @@
 //! it with assignments and gossip ([`Engine::enter`]), until it is suspended or ends ([`Engine::suspend`],
 //! [`Engine::leave`]).
 
+mod border;
 mod dial;
 mod endpoints;
 mod facts;
@@ -198,13 +199,14 @@ impl Engine {
     ///
     /// # Errors
     /// The containers' definitions cannot be read, or the resolver's thread cannot be started.
-    pub fn start(config: EngineConfig) -> Result<Self, ApiError> {
+    pub async fn start(config: EngineConfig) -> Result<Self, ApiError> {
         let stop = CancellationToken::new();
         let kernel = Arc::new(LinuxKernel::new());
         let (names, marks) = match config.shared_namespace {
             true => (Names::shared(&config.daemon_id), Marks::shared(&config.daemon_id)),
             false => (Names::well_known(&config.daemon_id), Marks::default()),
         };
+        crate::dataplane::reclaim_table(&kernel, &names.egress_table, config.runtime.as_ref()).await;
         let gateway_bridge = names.gateway_bridge.clone();
         let EngineConfig { defaults, default_bridge, bridge_settings, .. } = &config;
         let dir = config.data_root.join("networks");
@@ -229,7 +231,8 @@ impl Engine {
             stop.clone(),
         );
         let forwarder = Arc::new(Forwarder::new(UpstreamConfig::default()));
-        let dns = DnsServer::new(reconciler.table(), forwarder.clone()).map_err(internal)?;
+        let dns =
+            DnsServer::new(reconciler.table(), forwarder.clone(), reconciler.flows()).map_err(internal)?;
         let (dns_counts, dns_hold) = (dns.counts(), dns.hold());
         dns_hold.begin();
         let assigned = watch::Sender::new(Arc::default());
@@ -259,7 +262,9 @@ impl Engine {
             plugins.clone(),
             defaults.clone(),
         );
-        let network = Arc::new(network.with_listener_watch(listeners));
+        let network = Arc::new(
+            network.with_listener_watch(listeners).with_table_owner(kernel.table_owner().map_err(internal)?),
+        );
         let cni = CniContainers::open(&config.exec_root, network.clone(), networks.clone(), kernel.clone())
             .map_err(|e| internal(format!("cannot read the containers of other runtimes: {e}")))?;
         let networks_of_containers = ContainerNetworks {

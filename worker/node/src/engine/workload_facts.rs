@@ -9,6 +9,7 @@ use std::{
 use diagnosis::{
     Subject,
     facts::{FailingCall, PublishedPort, RunningContainer, TroubledContainer, UnknownName, Workloads},
+    remedy::subject,
 };
 use dns::UnresolvedCause;
 use futures::{StreamExt, future::join_all};
@@ -16,7 +17,9 @@ use network::{
     flows::End,
     services::{PublishedAt, published::LONG},
 };
-use proto::model::{ContainerId, ContainerView, Health, Protocol, RunState, TaskState, Timestamp};
+use proto::model::{
+    ContainerId, ContainerView, Health, Protocol, RunState, TaskState, Timestamp, policy::PolicyMode,
+};
 use runtime::{LogOptions, Runtime};
 
 use super::Engine;
@@ -36,14 +39,6 @@ const RECOVERY_SECONDS: u64 = 60;
 
 fn seconds_since(at: Timestamp) -> u64 {
     Timestamp::now().0.saturating_sub(at.0) / 1000
-}
-
-fn subject(end: End) -> Option<Subject> {
-    match end {
-        End::Service(name) => Some(Subject::Service(name)),
-        End::Container(name) => Some(Subject::Container(name)),
-        End::Network(_) | End::Outside | End::Loopback | End::Other => None,
-    }
 }
 
 fn one_line(text: &str) -> String {
@@ -82,7 +77,7 @@ impl Engine {
             troubled,
             running,
             remote_volumes,
-            shared_names: shared_names.filter_map(|(caller, name)| Some((subject(caller)?, name))).collect(),
+            shared_names: shared_names.filter_map(|(caller, name)| Some((subject(&caller)?, name))).collect(),
             failing_calls,
             unknown_names: concurrency::blocking(|| self.unknown_names(&all)),
             vacant_names: self.vacant_names(),
@@ -90,6 +85,7 @@ impl Engine {
             searching_first: concurrency::blocking(|| self.services_that(&all, Self::searches_first)),
             callees: self.callees(),
             published: self.published_ports(&all),
+            border: self.border_facts(&all),
         }
     }
 
@@ -163,9 +159,9 @@ impl Engine {
         failures.sort_by_key(|(.., failure)| Reverse(failure.last_at));
         let calls = failures.into_iter().filter_map(|(from, to, failure)| {
             Some(FailingCall {
-                caller: subject(from)?,
+                caller: subject(&from)?,
                 container: None,
-                callee: subject(to),
+                callee: subject(&to),
                 destination: failure.destination,
                 refused: failure.refused,
                 unanswered: failure.unanswered,
@@ -218,7 +214,7 @@ impl Engine {
             .collect::<Vec<_>>();
         causes.sort_by_key(|name| Reverse(name.last_seen));
         let unknown = causes.into_iter().take(MAX_CALLS).filter_map(|asked| {
-            let caller = subject(asked.from.clone())?;
+            let caller = subject(&asked.from)?;
             let container = containers
                 .iter()
                 .find(|c| self.subject_of(c) == caller && (c.task.is_some() || c.run.state.is_active()))?;
@@ -258,6 +254,7 @@ impl Engine {
                 port: range.first,
                 addr,
                 target: None,
+                is_restricted: false,
             }));
         }
         for container in containers.iter().filter(|container| self.published(container).is_some()) {
@@ -269,11 +266,19 @@ impl Engine {
                     port: p.published,
                     addr: p.host_ip,
                     target: Some(p.target),
+                    is_restricted: false,
                 }));
             }
         }
         // The probes go to the address that the node advertises, whatever its family.
         all.iter_mut().for_each(|port| port.addr = port.addr.filter(|addr| !addr.is_unspecified()));
+        let status = self.network_status();
+        for port in &mut all {
+            let rule = status.restriction(port.addr, Protocol::Tcp, port.port);
+            port.is_restricted = rule.is_some_and(|rule| rule.mode == PolicyMode::Enforce);
+        }
+        // Only the machine itself can try those, and a floating address would lead it to another one.
+        all.retain(|port| !port.is_restricted || port.addr.is_none());
         all.sort_by_key(|port| (port.port, port.addr));
         all.dedup_by_key(|port| (port.port, port.addr));
         all.truncate(MAX_PORTS);

@@ -123,7 +123,7 @@ fn checked(state: &State, own: Option<&Service>, mut spec: ServiceSpec) -> Resul
     super::file::references::<Secret>(state, &object, &mut spec.task.container.secrets)?;
     super::file::references::<Config>(state, &object, &mut spec.task.container.configs)?;
     super::vip::check(state, own.map(|s| &s.id), &object, &spec)?;
-    ports::callers(state, &object, &spec)?;
+    super::policy::service(state, &object, &spec)?;
     Ok(spec)
 }
 

@@ -7,9 +7,12 @@ use docker_api::{
         config::{ContainerConfig, Endpoint, Ipam, NetworkingConfig, Words},
         host_config::{HostConfig, LogConfig, PortBinding},
     },
-    service::mount::Mount,
+    service::{mount::Mount, reach},
 };
-use proto::model::{BRIDGE_NETWORK, ContainerSpec, EndpointSettings, HOST_NETWORK, Millis, NO_NETWORK};
+use proto::model::{
+    BRIDGE_NETWORK, ContainerSpec, EndpointSettings, EndpointSpec, HOST_NETWORK, Millis, NO_NETWORK,
+    PortConfig,
+};
 use serde_json::{Value, json};
 
 use super::flags::{CreateArgs, NetworkFlags, Stream};
@@ -63,6 +66,8 @@ impl CreateArgs {
         self.health.apply(&mut spec).map_err(usage)?;
         self.log.apply(&mut spec).map_err(usage)?;
         let log = spec.log_driver.unwrap_or_default();
+        let mut labels = labels(&process.label_file, &process.label)?;
+        self.network.add_rules(&mut labels).map_err(usage)?;
         let (ports, exposed) = self.network.ports();
         let links = self.network.link.iter().map(ToString::to_string).collect();
         let (network_mode, endpoints) = self.network.endpoints().map_err(usage)?;
@@ -111,7 +116,7 @@ impl CreateArgs {
             cmd: Words(words.collect()),
             entrypoint: Words(entrypoint.transpose().map_err(usage)?.unwrap_or_default()),
             image,
-            labels: labels(&process.label_file, &process.label)?,
+            labels,
             exposed_ports: exposed,
             working_dir: process.workdir,
             stop_signal: process.stop_signal,
@@ -153,6 +158,20 @@ fn extra_host(line: &str) -> String {
 type Bindings = BTreeMap<String, Option<Vec<PortBinding>>>;
 
 impl NetworkFlags {
+    /// Adds the labels for the rules of its border.
+    fn add_rules(&self, labels: &mut BTreeMap<String, String>) -> Result<(), String> {
+        // The addresses of a container's ports are in Docker's own fields.
+        let ports = self.publish.iter().flatten().map(|port| PortConfig { host_ip: None, ..port.clone() });
+        let endpoint = EndpointSpec {
+            ports: ports.filter(|port| port.from.is_some()).collect(),
+            callers: (self.isolate || !self.allow_from.is_empty()).then(|| self.allow_from.clone()),
+            ..EndpointSpec::default()
+        };
+        labels.extend(reach::labels(&endpoint));
+        self.policy.apply(labels);
+        self.allow_to.apply(labels)
+    }
+
     /// The first network, and all networks. As in Docker, flags such as `--ip` refer to the first network.
     fn endpoints(&mut self) -> Result<(String, BTreeMap<String, Option<Endpoint>>), String> {
         let mut networks = std::mem::take(&mut self.network);

@@ -7,7 +7,7 @@ use std::{net::IpAddr, path::PathBuf};
 
 use clap::{Args, ValueEnum, builder::NonEmptyStringValueParser};
 use docker_api::container::host_config::RestartPolicy;
-use proto::model::{EndpointSettings, Link, Mac, Millis, Mount, Port, PortConfig};
+use proto::model::{Caller, EndpointSettings, Link, Mac, Millis, Mount, Port, PortConfig};
 
 pub use self::{
     limits::{LimitFlags, signed},
@@ -16,6 +16,7 @@ pub use self::{
 use crate::{
     cmd::{
         image::ContentTrustFlags,
+        policy,
         service::{health::HealthFlags, log_driver::LogDriverFlags},
     },
     parse::{
@@ -151,9 +152,20 @@ pub struct NetworkFlags {
     /// Make another container reachable under this name; may be repeated
     #[arg(long, value_name = "CONTAINER[:ALIAS]", value_parser = endpoint::link)]
     pub(super) link: Vec<Link>,
-    /// Publish a port on this machine: [[address:][published]:]target[/protocol], also ranges; may be repeated
+    /// Publish a port on this machine: [[address:][published]:]target[/protocol], also ranges, or
+    /// published=5432,target=5432,from=SUBNET for these clients only; may be repeated
     #[arg(short, long, value_name = "PORT", value_parser = binding::bind)]
     pub(super) publish: Vec<Vec<PortConfig>>,
+    /// Allow only these services to open connections over its overlays, as in 'service create'; may be repeated
+    #[arg(long, help_heading = "Border", value_name = "CALLER")]
+    pub(super) allow_from: Vec<Caller>,
+    /// Do not let services open connections over its overlays, except those in --allow-from
+    #[arg(long, help_heading = "Border")]
+    pub(super) isolate: bool,
+    #[command(flatten)]
+    pub(super) allow_to: policy::flags::AllowTo,
+    #[command(flatten)]
+    pub(super) policy: policy::flags::PolicyFlags,
     /// Publish all exposed ports, on free ports of this machine
     #[arg(short = 'P', long)]
     pub(super) publish_all: bool,

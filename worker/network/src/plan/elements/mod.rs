@@ -123,18 +123,6 @@ fn put_slots(
 }
 
 /// Whether a known caller may open connections to a task: it is accepted or refused. Others are dropped, so that they try again, by
-/// when they may be known.
-pub fn caller(addr: IpAddr, is_in: bool) -> Elements {
-    let mut out = Elements::new();
-    let verdict = if is_in { Verdict::Accept } else { Verdict::Goto("refuse".into()) };
-    put(
-        &mut out,
-        of_family(addr.is_ipv4(), "caller4", "caller6"),
-        Element::verdict([Part::from(addr)], verdict),
-    );
-    out
-}
-
 /// The resolver's ports in a sandbox.
 pub fn resolver(ports: Option<DnsPorts>) -> Elements {
     let mut out = Elements::new();

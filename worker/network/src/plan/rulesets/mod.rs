@@ -18,7 +18,10 @@ use std::{fmt::Write, net::Ipv4Addr};
 use kernel::{Family, Ruleset};
 use proto::model::Port;
 
-use super::names::{Marks, Names};
+use super::{
+    egress_address::{self, Exits},
+    names::{Marks, Names},
+};
 use crate::{
     desired::{BridgeSettings, GatewaySettings, GatewaySubnets, Mesh, Underlay},
     flows::DropReason::*,
@@ -28,6 +31,7 @@ mod balancer;
 mod encryption;
 mod host;
 mod ranges;
+pub mod records;
 mod sandbox;
 
 pub use balancer::{balancer, replies};
@@ -145,15 +149,17 @@ pub fn before_dockerd(mut ruleset: Ruleset, is_needed: bool) -> Ruleset {
 /// window. They are not translated back, so this machine receives them, and would answer with a reset that ends the
 /// connection. Those for its own sockets are left to them.
 fn input(bridges: &str, unruled: &str, own: &str) -> String {
+    let outgoing = records::text(records::OUTGOING);
+    let note = records::rule(records::OUTGOING, &format!("iifname {bridges}"));
     format!(
-        " chain loopback {{
+        "{outgoing} chain loopback {{
 {unruled}  ct status snat,dnat return
   drop # {HostLoopback}
  }}
  chain prerouting_early_nat {{
   type nat hook prerouting priority mangle
   ip daddr 127.0.0.0/8 iifname {bridges} jump loopback
- }}
+{note} }}
  chain strays {{
   socket transparent <= 1 return
   drop # {InvalidState}
@@ -383,6 +389,9 @@ pub fn mesh(
             subnets.v6
         );
     }
+    let Exits { maps, new_from_node, replies, postrouting } = egress_address::exits(mesh, dev, marks);
+    body += maps;
+    snat += &postrouting;
     let mark_came = format!("meta mark set meta mark & {others:#010x} | {came:#010x}");
     let ingress = mesh.subnets.iter().filter(|net| net.addr().is_ipv4());
     let outside_ingress: String = ingress.map(|net| format!("ip daddr != {} ", net.trunc())).collect();
@@ -436,7 +445,7 @@ pub fn mesh(
  chain new_from_node {{
   ct mark set ether saddr map @node_mark
   ct mark & {mask:#010x} != {came:#010x} drop # {MeshUnknownNode}
-  dnat ip to ip daddr map @task4
+{new_from_node}  dnat ip to ip daddr map @task4
   dnat ip6 to ip6 daddr map @task6
   meta l4proto {{ 1, 58 }} fib daddr type local accept
   drop # {MeshUnknownTask}
@@ -451,11 +460,11 @@ pub fn mesh(
   iifname \"{dev}\" {last_mark}
   ct direction original ct mark & {mask:#010x} == {entered:#010x} {mark} accept
   ct mark & {mask:#010x} == {came:#010x} ct direction reply iifname \"{gw}\" meta mark set ct mark
- }}
+{replies} }}
  chain output_mangle {{
   type route hook output priority mangle
   ct direction original ct mark & {mask:#010x} == {entered:#010x} {mark}
- }}
+{replies} }}
  chain published_ports {{
   ip6 daddr ::1 return
   fib daddr type != local return

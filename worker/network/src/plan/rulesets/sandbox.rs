@@ -6,8 +6,9 @@ use std::{
 };
 
 use kernel::{Element, Family, Part, Ruleset};
+use proto::model::policy::PolicyMode;
 
-use super::{CALLERS_TABLE, MOVED_TABLE, RESOLVER, SANDBOX_TABLE, SLOTS, balancing_chain, chain};
+use super::{CALLERS_TABLE, MOVED_TABLE, RESOLVER, SANDBOX_TABLE, SLOTS, balancing_chain, chain, records};
 use crate::{
     flows::DropReason::{CallerNotAllowed, CallerUnknown, InvalidState, NoTask},
     plan::succession::Opening,
@@ -162,20 +163,26 @@ pub fn moved(connections: &[(Opening, IpAddr)]) -> Ruleset {
 
 /// Restricts who may open connections to a task. Applies to interfaces on overlays (`guarded`), not to the gateway bridge,
 /// where published ports arrive. Known callers are accepted or refused; others are dropped, so that they try again.
-pub fn callers() -> Ruleset {
+///
+/// `sets` and `narrowed`: those of callers that may connect to some ports only. An audit notes every new connection, so that
+/// a suggestion misses none.
+pub fn callers(sets: &str, narrowed: &str, mode: PolicyMode) -> Ruleset {
+    let (attempts, note) =
+        (records::text(records::ATTEMPTS), records::rule(records::ATTEMPTS, "ct state new"));
+    let audit = if mode == PolicyMode::Audit { format!("{note}  accept\n") } else { String::new() };
     let body = format!(
-        " set guarded {{ typeof iifname; }}
+        "{attempts}{sets} set guarded {{ typeof iifname; }}
  map caller4 {{ typeof ip saddr : verdict; }}
  map caller6 {{ typeof ip6 saddr : verdict; }}
  chain refuse {{
-  meta l4proto tcp reject with tcp reset # {CallerNotAllowed}
+{narrowed}{note}  meta l4proto tcp reject with tcp reset # {CallerNotAllowed}
   reject # {CallerNotAllowed}
  }}
  chain input {{
   type filter hook input priority 0
   ct state established,related,untracked accept
   iifname != @guarded accept
-  ip saddr vmap @caller4
+{audit}  ip saddr vmap @caller4
   ip6 saddr vmap @caller6
   drop # {CallerUnknown}
  }}

@@ -45,6 +45,7 @@ impl State {
         if let Some((desired, _)) = self.last.as_ref().filter(|_| !self.removals_deferred) {
             self.collector.between_passes(desired);
         }
+        self.border_collector.collect();
     }
 
     /// Looks after what is cheap to ask for, and that the kernel does not report. Returns the pass that is needed, if any.

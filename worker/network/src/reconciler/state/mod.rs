@@ -26,17 +26,25 @@ use proto::model::{
 };
 
 use super::{
-    Config, RecentRepairs, SandboxInfo, SandboxRequest, Status, chosen_gateway, fast_path::FastPath,
-    gateway::GatewayStore, needs_swarm, pairs::Pairs, ports::Ports, table::TableCache,
-    translation::AtSockets, warm_up::WarmUp,
+    Config, RecentRepairs, SandboxInfo, SandboxRequest, Status, chosen_gateway,
+    fast_path::FastPath,
+    gateway::GatewayStore,
+    needs_swarm,
+    pairs::Pairs,
+    policies::{self, Policies},
+    ports::Ports,
+    table::TableCache,
+    translation::AtSockets,
+    warm_up::WarmUp,
 };
 use crate::{
     desired::{
         DnsPorts, DriverState, GatewaySettings, GatewaySubnets, LocalFacts, LocalSandbox, Member,
         NodeDesired, Senders, Translation, Underlay, needs_gateway_bridge, netns_file,
     },
+    egress::Egress,
     error::{NetworkError, UnitError, UnitFailure},
-    flows::{Collector, Flows},
+    flows::{BorderCollector, Collector, Flows},
     keys::DataKeys,
     plan::{
         self, Known, Obstacle, Surplus, UnitKey, firewall::DroppingChain, names::Names, overlay,
@@ -87,7 +95,10 @@ pub(super) struct State {
     publishing_interfaces: BTreeSet<String>,
     at_sockets: AtSockets,
     fast_path: FastPath,
+    policies: Policies,
+    egress: Arc<Egress>,
     collector: Collector,
+    border_collector: BorderCollector,
     known: Known,
     surplus: Surplus,
     /// What the kernel has reported, and the next check is to look at.
@@ -132,6 +143,9 @@ impl State {
     /// Changes nothing until [`State::enter`] or [`State::stand_alone`] is called.
     pub fn new(config: Config, kernel: Arc<dyn Kernel>) -> Self {
         let ports = Ports::open(&config.state_dir);
+        let policies = Policies::open(&config.state_dir);
+        let egress = Arc::new(Egress::open(Arc::clone(&kernel), names(&config), &config.netns_dir));
+        let collector = Collector::new(&config);
         let local = LocalFacts {
             names: names(&config),
             netns_dir: config.netns_dir.clone(),
@@ -152,12 +166,17 @@ impl State {
             vxlan_members_only: config.vxlan_members_only,
             fast_path: config.fast_path.is_some(),
             former_members: BTreeSet::new(),
+            policies: BTreeMap::new(),
+            default_clients: policies.stored_default(),
         };
         Self {
             kernel,
             at_sockets: AtSockets::new(config.translator.clone()),
             fast_path: FastPath::new(config.fast_path.clone()),
-            collector: Collector::new(&config),
+            border_collector: BorderCollector::new(Arc::clone(&collector.flows), Arc::clone(&egress)),
+            collector,
+            policies,
+            egress,
             ports,
             config,
             local,
@@ -213,6 +232,7 @@ impl State {
         self.forget(&[]);
         self.member = None;
         self.members = FormerMembers::default();
+        self.policies.set_default(&mut self.local, None);
         self.warm_up = None;
     }
 
@@ -314,6 +334,7 @@ impl State {
         if self.member.is_none() && needs_swarm(&request.workload, &request.networks) {
             return Err(NetworkError::NoSwarm(request.workload.name.clone()));
         }
+        policies::check(&request, &self.local).map_err(NetworkError::Policy)?;
         self.add(request, false)
     }
 
@@ -513,6 +534,10 @@ impl State {
         Arc::clone(&self.collector.flows)
     }
 
+    pub fn egress(&self) -> Arc<Egress> {
+        Arc::clone(&self.egress)
+    }
+
     pub fn status(&self) -> Status {
         // Without a load balancer, sandboxes translate for themselves, and only the log tells.
         let failed = self.failed.iter().filter(|(key, _)| !matches!(key, UnitKey::Balancer(_)));
@@ -550,6 +575,12 @@ impl State {
                 .iter()
                 .filter(|(_, sandbox)| !sandbox.host_ports.is_empty())
                 .map(|(workload, sandbox)| (workload.clone(), sandbox.host_ports.clone()))
+                .collect(),
+            restricted_ports: self
+                .last
+                .iter()
+                .flat_map(|(desired, _)| desired.restricted_ports())
+                .map(|(_, ports)| Arc::clone(ports))
                 .collect(),
             gateway: self.local.gateway,
             last_gateway_host: self.store.as_ref().map_or(0, GatewayStore::last_number),
@@ -589,6 +620,7 @@ impl State {
                 UnitKey::Gateway
                 | UnitKey::Balancer(_)
                 | UnitKey::FastPath
+                | UnitKey::Egress
                 | UnitKey::Bridges
                 | UnitKey::Underlay
                 | UnitKey::ClearText

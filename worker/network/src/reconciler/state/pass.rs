@@ -60,9 +60,15 @@ impl State {
             .take_if(|warm_up| me.is_some_and(|me| warm_up.is_over(me, assigned, view, Instant::now())));
         let may_remove = !self.undecided && self.warm_up.is_none();
         self.collector.before_pass(&desired);
+        self.border_collector.before_pass(&desired, &self.local);
+        let states = [earlier.unwrap_or(&desired), &desired];
+        let confined = self.egress.follow(states, &self.local, swarm, desired.settled && !self.undecided);
+        self.note(UnitKey::Egress, confined.map_err(UnitError::from));
         self.apply(&desired, depth, may_remove);
         self.update_socket_maps(&desired, depth, may_remove);
         self.collector.after_pass(&desired, &self.local, may_remove);
+        let have_changed = self.last.as_ref().is_none_or(|(last, _)| last.sandboxes != desired.sandboxes);
+        self.border_collector.after_pass(&desired, &self.local, have_changed);
         self.note_repair(&desired, depth);
         self.ports.relay(&desired.ports.relayed);
         self.forget_removed(&desired);
@@ -98,6 +104,10 @@ impl State {
         {
             tracing::debug!(%error, "the gateway bridge");
         }
+        if !self.undecided && self.member.is_some() && assigned.generation != 0 {
+            self.policies.set_default(&mut self.local, assigned.policy.default_clients.as_ref());
+        }
+        self.policies.follow(&mut self.local, assigned);
         let swarm = (!self.undecided).then_some((assigned, view));
         let table = self.table.of(swarm, self.member.as_ref(), &self.local);
         if table.published != self.reserved {

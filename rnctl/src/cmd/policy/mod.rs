@@ -1,0 +1,3 @@
+//! `policy`: the rules of a border.
+
+pub mod flags;
