@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::{
     api::validate::node::label,
     control_loop::Plan,
-    store::{Command, State},
+    store::{self, Command, State},
 };
 
 /// How long all nodes must have been able to do the next level before it rises by itself. Until then they can go back.
@@ -30,6 +30,15 @@ fn obstacle(node: &Node) -> Option<String> {
         }
         Some(_) => None,
     }
+}
+
+/// Refuses rules for the border below their level. A leader of an earlier release would take them and enforce nothing, so the
+/// node that is given them has to ask this too.
+///
+/// # Errors
+/// The level is too low.
+pub fn require_border(level: Level) -> Result<(), ApiError> {
+    Ok(store::level::require(level, store::level::BORDER)?)
 }
 
 /// The level to which the swarm can rise now; `None` if it is at the newest.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use docker_api::{flows as json, time::rfc3339};
-use network::flows::{ConnectionCounter, DropReason, End};
+use network::flows::{ConnectionCounter, Crossing, DropReason, End, Remote, Tally, Transport};
 use node::engine::Engine;
 use proto::model::Timestamp;
 use runtime::ShimConfig;
@@ -77,7 +77,11 @@ pub async fn of_node(context: &NodeContext, since: Option<Timestamp>) -> json::F
                 last_seen: rfc3339(name.last_seen),
             }
         });
+    let recent = engine.crossings().into_iter().filter(|(_, tally)| Some(tally.last_seen) >= since);
     json::Flows {
+        crossings: recent.map(|(seen, tally)| crossing(engine, seen, tally)).collect(),
+        incomplete: engine.flows().incomplete_callers().into_iter().map(end).collect(),
+        watched_since: rfc3339(engine.flows().since),
         flows: flows.collect(),
         unresolved: unresolved.collect(),
         drops: drops.collect(),
@@ -86,6 +90,26 @@ pub async fn of_node(context: &NodeContext, since: Option<Timestamp>) -> json::F
             Counting::On(_) => Vec::new(),
             Counting::Off(why) => vec![json::Gap { node: node.clone(), error: why.clone() }],
         },
+    }
+}
+
+fn crossing(engine: &Engine, seen: Crossing, tally: Tally) -> json::Crossing {
+    let (protocol, port) = match seen.transport {
+        Transport::Lookup => (json::Crossing::LOOKUP.to_owned(), 0),
+        Transport::Packets { protocol, port } => (Transport::protocol_name(protocol), port),
+    };
+    let is_name = matches!(seen.remote, Some(Remote::Name(_)));
+    json::Crossing {
+        help: engine.remedy(&seen).map(|remedy| remedy.to_string()).unwrap_or_default(),
+        from: end(seen.from),
+        to: end(seen.to),
+        remote: seen.remote.map(|remote| remote.to_string()).unwrap_or_default(),
+        addresses: tally.addrs.into_iter().filter(|_| is_name).collect(),
+        protocol,
+        port,
+        verdict: seen.verdict.as_str().into(),
+        count: tally.count,
+        last_seen: rfc3339(tally.last_seen),
     }
 }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use diagnosis::facts::Verdict;
 use floating::{Mesh, MeshHealth, Offer, Offers, PublishedPort};
 use gossip::{EndpointState, PeerView};
-use network::plan::UnitKey;
+use network::{desired::effective_clients, plan::UnitKey};
 use node::{engine::Engine, managers::AgentStatus};
 use proto::{
     model::{FloatingAddress, Inability, PortConfig, Protocol, PublishMode, TaskState},
@@ -56,16 +56,32 @@ pub fn mesh(links: &Links, health: MeshHealth) -> Mesh {
         ready.filter(|record| view.is_alive(&record.node)).map(|record| &record.service).collect();
     let pick = |ports: &[PortConfig], mode, is_served| {
         let fixed = ports.iter().filter(|port| port.mode == mode && port.published != 0);
-        let PortConfig { published, protocol, host_ip, .. } =
-            *fixed.min_by_key(|port| port.protocol != Protocol::Tcp)?;
-        Some(PublishedPort { port: published, protocol, host_ip, mode, is_served })
+        let is_restricted = |port: &PortConfig| {
+            effective_clients(port.from.as_ref(), assigned.policy.default_clients.as_ref()).is_some()
+        };
+        let port = fixed.min_by_key(|port| (port.protocol != Protocol::Tcp, is_restricted(port)))?;
+        let PortConfig { published, protocol, host_ip, .. } = *port;
+        Some(PublishedPort {
+            port: published,
+            protocol,
+            host_ip,
+            mode,
+            is_served,
+            is_restricted: is_restricted(port),
+        })
     };
     let meshed = assigned
         .services
         .values()
         .filter_map(|service| pick(&service.ports, PublishMode::Ingress, served.contains(&service.id)));
     let running = assigned.tasks.values().filter(|task| task.desired == TaskState::Running);
-    let own = running.filter_map(|task| pick(&task.allocation.as_ref()?.ports, PublishMode::Host, true));
+    let own = running.filter_map(|task| {
+        // The service has the clients of today, and the task those of its start.
+        let of_service = assigned.services.get(&task.service_id).map(|service| &service.ports);
+        let own = pick(&task.allocation.as_ref()?.ports, PublishMode::Host, true)?;
+        let now = of_service.and_then(|ports| pick(ports, PublishMode::Host, true));
+        Some(PublishedPort { is_restricted: now.map_or(own.is_restricted, |now| now.is_restricted), ..own })
+    });
     Mesh { health, ports: meshed.chain(own).collect(), has_session: links.status.borrow().manager.is_some() }
 }
 

@@ -1,7 +1,8 @@
 //! `GET /rn/flows`: who talks to whom. Kinds, causes and reasons are text, so that those of a newer node pass through.
 
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, net::IpAddr};
 
+use proto::model::{Port, Protocol, policy::Ports};
 use serde::{Deserialize, Serialize};
 
 use crate::time::parse_time;
@@ -16,6 +17,13 @@ pub struct Flows {
     pub unresolved: Vec<Unresolved>,
     /// Packets that rn has dropped or rejected.
     pub drops: Vec<Dropped>,
+    /// Connections of all protocols to the outside, and what rules have refused or audited.
+    pub crossings: Vec<Crossing>,
+    /// Callers that have had too many of those, so that the oldest are missing.
+    pub incomplete: Vec<End>,
+    /// Since when all nodes have been counting; empty if none has said so.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub watched_since: String,
     /// Nodes of which everything is missing.
     pub unanswered: Vec<Gap>,
     /// Nodes whose connections are missing.
@@ -48,6 +56,68 @@ pub struct Flow {
     pub failed: u64,
     /// The server's, sorted.
     pub ports: Vec<u16>,
+}
+
+impl Flow {
+    /// A node remembers so many ports of a pair, so there may have been more.
+    pub const MAX_PORTS: usize = 8;
+}
+
+/// The connections from one end to one port of another.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Crossing {
+    pub from: End,
+    pub to: End,
+    /// The name or the address of the end that is outside; empty between containers.
+    pub remote: String,
+    /// Some of that name's.
+    pub addresses: Vec<IpAddr>,
+    /// `tcp`, `udp`, `sctp`, `icmp` or a number; `dns` for a look-up of the name.
+    pub protocol: String,
+    /// 0 for a protocol without ports.
+    pub port: u16,
+    /// `allowed`, `audited` or `refused`.
+    pub verdict: String,
+    /// Since the daemons' start.
+    pub count: u64,
+    pub last_seen: String,
+    /// How to allow it, unless it is allowed.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub help: String,
+}
+
+impl Crossing {
+    pub const LOOKUP: &str = "dns";
+
+    /// None for a protocol without ports.
+    pub fn transport(&self) -> Option<(Protocol, Port)> {
+        Some((self.protocol.parse().ok()?, self.port))
+    }
+
+    pub fn is_refused(&self) -> bool {
+        self.verdict == "refused"
+    }
+
+    /// The rule that allows no more than this, at its destination.
+    pub fn ports(&self) -> Ports {
+        Ports::of(self.transport())
+    }
+
+    /// The client, for a person.
+    pub fn source(&self) -> String {
+        if self.from.is_outside() { self.remote.clone() } else { self.from.to_string() }
+    }
+
+    /// The server, for a person.
+    pub fn destination(&self) -> String {
+        if self.to.is_outside() { self.remote.clone() } else { self.to.to_string() }
+    }
+
+    /// `443/tcp`, `icmp`.
+    pub fn service(&self) -> String {
+        if self.port == 0 { self.protocol.clone() } else { format!("{}/{}", self.port, self.protocol) }
+    }
 }
 
 /// A name that did not resolve for one caller.
@@ -86,6 +156,16 @@ pub struct Gap {
     pub node: String,
     /// Why.
     pub error: String,
+}
+
+impl End {
+    pub fn is_outside(&self) -> bool {
+        self.kind == "outside"
+    }
+
+    pub fn service(&self) -> Option<&str> {
+        (self.kind == "service").then_some(&self.name)
+    }
 }
 
 impl fmt::Display for End {
@@ -130,6 +210,25 @@ impl Row for Flow {
         self.ports.extend(&other.ports);
         self.ports.sort_unstable();
         self.ports.dedup();
+    }
+}
+
+impl Row for Crossing {
+    type Key = (End, End, String, String, u16, String);
+
+    fn key(&self) -> Self::Key {
+        let Self { from, to, remote, protocol, port, verdict, .. } = self.clone();
+        (from, to, remote, protocol, port, verdict)
+    }
+
+    fn counts(&mut self) -> impl Iterator<Item = &mut u64> {
+        std::iter::once(&mut self.count)
+    }
+
+    fn absorb(&mut self, other: &Self) {
+        self.addresses.extend(&other.addresses);
+        self.addresses.sort_unstable();
+        self.addresses.dedup();
     }
 }
 
@@ -191,13 +290,49 @@ impl Flows {
             all.flows.extend(node.flows);
             all.unresolved.extend(node.unresolved);
             all.drops.extend(node.drops);
+            all.crossings.extend(node.crossings);
+            all.incomplete.extend(node.incomplete);
+            all.watched_since =
+                std::cmp::max_by_key(all.watched_since, node.watched_since, |since| parse_time(since));
             all.unanswered.extend(node.unanswered);
             all.uncounted.extend(node.uncounted);
         }
         all.unresolved.sort_by_cached_key(|name| parse_time(&name.last_seen));
+        all.crossings.sort_by_cached_key(|crossing| parse_time(&crossing.last_seen));
+        all.incomplete.sort();
+        all.incomplete.dedup();
         all.unanswered.sort();
         all.uncounted.sort();
-        Self { flows: summed(all.flows), unresolved: summed(all.unresolved), drops: summed(all.drops), ..all }
+        Self {
+            flows: summed(all.flows),
+            unresolved: summed(all.unresolved),
+            drops: summed(all.drops),
+            crossings: summed(all.crossings),
+            ..all
+        }
+    }
+
+    /// Who has connected to a service, and where. TCP is known for all callers, and other protocols while its callers are audited.
+    pub fn calls_to<'a>(&'a self, service: &'a str) -> impl Iterator<Item = (&'a End, Ports)> {
+        let is_call =
+            move |from: &End, to: &End| to.service() == Some(service) && from != to && !from.is_outside();
+        let opened = self.flows.iter().filter(move |flow| is_call(&flow.from, &flow.to) && flow.opened > 0);
+        let by_tcp = opened.flat_map(|flow| {
+            let is_complete = (1..Flow::MAX_PORTS).contains(&flow.ports.len());
+            let each = flow.ports.iter().map(|port| Ports::of(Some((Protocol::Tcp, *port))));
+            each.filter(move |_| is_complete)
+                .chain((!is_complete).then_some(Ports::All))
+                .map(|ports| (&flow.from, ports))
+        });
+        let passed =
+            self.crossings.iter().filter(move |seen| is_call(&seen.from, &seen.to) && !seen.is_refused());
+        by_tcp.chain(passed.map(|seen| (&seen.from, seen.ports())))
+    }
+
+    /// What a service has reached outside.
+    pub fn calls_out_of<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a Crossing> {
+        let own = self.crossings.iter().filter(move |seen| seen.from.service() == Some(service));
+        own.filter(|seen| seen.to.is_outside() && !seen.is_refused())
     }
 
     /// What is new since an earlier answer. No counts if a node has returned meanwhile, since all its past would look new.
@@ -217,6 +352,7 @@ impl Flows {
             flows: grown(&self.flows, before.flows),
             unresolved: grown(&self.unresolved, before.unresolved),
             drops: grown(&self.drops, before.drops),
+            crossings: grown(&self.crossings, before.crossings),
             ..gaps
         }
     }

@@ -7,7 +7,7 @@
 use proto::model::{
     ClusterSpec, Grants, Level, MachineAccess, MeshOptions, NetworkDriver, NetworkSpec, NodeDescription,
     OPTION_VIP, PortConfig, Preference, Revision, SeccompProfile, ServiceSpec, TaskSpec, WIREGUARD_LABEL,
-    policy::{ALLOW_TO_LABEL, Caller, EGRESS_ADDRESS_LABEL, POLICY_LABEL, PUBLISH_FROM_LABEL, Ports},
+    policy::{self, PUBLISH_FROM_LABEL},
 };
 
 use super::{
@@ -252,15 +252,13 @@ fn feature(command: &Command) -> Option<(&'static str, Level)> {
 }
 
 pub(crate) const VOLUME_MOVES: (&str, Level) = ("moves of volumes", Level::VOLUME_MOVES);
-const BORDER: (&str, Level) = ("rules for clients, destinations and callers' ports", Level::BORDER);
+pub(crate) const BORDER: (&str, Level) =
+    ("rules for clients, destinations and callers' ports", Level::BORDER);
 const WIREGUARD: (&str, Level) = ("swarms inside WireGuard", Level::VPN);
 const PREFERENCES: (&str, Level) = ("services that prefer near tasks", Level::ZONES);
 
 fn has_border(spec: &ServiceSpec) -> bool {
-    let has_ports = |caller: &Caller| matches!(caller, Caller::Service(_, Ports::Range(_)));
-    [ALLOW_TO_LABEL, EGRESS_ADDRESS_LABEL, POLICY_LABEL].iter().any(|key| spec.labels.contains_key(*key))
-        || spec.endpoint.ports.iter().any(|port| port.from.is_some())
-        || spec.endpoint.callers.iter().flatten().any(has_ports)
+    policy::has_border(&spec.labels, &spec.endpoint)
 }
 
 fn prefers_near_tasks(spec: &ServiceSpec) -> bool {

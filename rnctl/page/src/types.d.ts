@@ -170,8 +170,23 @@ interface Flow {
   Ports: number[];
 }
 
+interface Crossing {
+  From: End;
+  To: End;
+  Remote: string;
+  Addresses: string[];
+  Protocol: string;
+  Port: number;
+  Verdict: string;
+  Count: number;
+  LastSeen: string;
+  Help?: string;
+}
+
 interface Flows {
   Flows: Flow[];
+  /** Release 1.0 has none. */
+  Crossings?: Crossing[];
   Unresolved: { From: End; Name: string; Cause: string; Count: number; LastSeen: string }[];
   Drops: { Node: string; Reason: string; Packets: number }[];
   Unanswered: { Node: string; Error: string }[];

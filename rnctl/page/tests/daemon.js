@@ -31,7 +31,7 @@ export class Daemon {
     tasks: [],
     networks: [],
     "rn/doctor": { Nodes: [], Findings: [], Skipped: [], Paths: [] },
-    "rn/flows": { Flows: [], Unresolved: [], Drops: [], Unanswered: [], Uncounted: [] },
+    "rn/flows": { Flows: [], Crossings: [], Unresolved: [], Drops: [], Unanswered: [], Uncounted: [] },
     "rn/load": { Nodes: {}, Unanswered: {} },
   };
   /**

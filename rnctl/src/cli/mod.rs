@@ -22,8 +22,8 @@ use std::{ffi::OsString, path::PathBuf};
 use crate::{
     cmd::{
         address, attach, container, context, debug, doctor, events, exec, file, flows, forward, image,
-        inspect, login, network, node, plugin, report, service, stack, swarm, system, trace, ui, volume,
-        wait,
+        inspect, login, network, node, plugin, policy, report, service, stack, swarm, system, trace, ui,
+        volume, wait,
     },
     context::endpoint::Connection,
     exit::Failure,
@@ -214,6 +214,9 @@ pub enum Command {
     Events(events::EventsArgs),
     /// Show who connects to whom, names that did not resolve, and dropped packets
     Flows(flows::FlowsArgs),
+    /// Suggest rules for a stack's border
+    #[command(subcommand)]
+    Policy(policy::Command),
     /// Wait until all changes have taken effect everywhere, or until containers have ended
     Wait(wait::WaitArgs),
     /// Find what is wrong with services, nodes and the network, why, and how to repair it

@@ -10,7 +10,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
             "report",
         ],
     ),
-    ("Run services on a swarm", &["service", "stack", "network", "address", "secret", "config"]),
+    ("Run services on a swarm", &["service", "stack", "network", "address", "policy", "secret", "config"]),
     ("Run the swarm", &["swarm", "node"]),
     (
         "Run containers on this machine",

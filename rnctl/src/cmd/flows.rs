@@ -1,9 +1,12 @@
 //! `flows`: who connects to whom, names that did not resolve, and dropped packets.
 
-use std::time::Duration;
+use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 
 use clap::{Args, ValueEnum};
-use docker_api::{flows::Flows, time::parse_time};
+use docker_api::{
+    flows::{Crossing, Flows},
+    time::parse_time,
+};
 use proto::model::Timestamp;
 
 use crate::{
@@ -15,15 +18,22 @@ use crate::{
 /// Between two requests of `--follow`, each of which goes to all nodes.
 const INTERVAL: Duration = Duration::from_secs(2);
 
+/// A published port on the Internet refuses scanners all day.
+const MAX_CLIENTS: usize = 20;
+
 pub const DEFAULT_MINUTES: u64 = 10;
 
 /// Flags of `flows`.
 #[derive(Debug, Args)]
-#[command(after_help = "A manager adds up all nodes, any other node shows its own. Only TCP is counted.
+#[command(
+    after_help = "A manager adds up all nodes, any other node shows its own. The first table counts TCP:
 
   OPENED    the connection was established
   REFUSED   nobody listens on the port, no task is ready, or --allow-from excludes the caller
-  FAILED    no answer: it timed out, was unreachable, or the client gave up")]
+  FAILED    no answer: it timed out, was unreachable, or the client gave up
+
+The second has all protocols: connections to the outside, and those that rules have refused or audited."
+)]
 pub struct FlowsArgs {
     /// After the table, keep printing what is new
     #[arg(short, long)]
@@ -93,7 +103,7 @@ fn print(flows: &Flows, format: Format, text: fn(&Flows, Timestamp) -> String) {
     }
 }
 
-/// The connections, and the other two tables if they have rows.
+/// The connections, and the other tables if they have rows.
 fn tables(all: &Flows, now: Timestamp) -> String {
     let aligned = |heading: &str, rows: Vec<String>| table::align(&[vec![heading.to_owned()], rows].concat());
     let flows = all.flows.iter().map(|f| {
@@ -101,6 +111,9 @@ fn tables(all: &Flows, now: Timestamp) -> String {
         format!("{}\t{}\t{}\t{}\t{}\t{}", f.from, f.to, f.opened, f.refused, f.failed, ports.join(","))
     });
     let mut tables = vec![aligned("FROM\tTO\tOPENED\tREFUSED\tFAILED\tPORTS", flows.collect())];
+    if !all.crossings.is_empty() {
+        tables.push(crossings(&all.crossings, now));
+    }
     if !all.unresolved.is_empty() {
         let names = all.unresolved.iter().map(|u| {
             let ago = time::ago(parse_time(&u.last_seen), now);
@@ -115,6 +128,34 @@ fn tables(all: &Flows, now: Timestamp) -> String {
     tables.join("\n")
 }
 
+/// The table, and below it how to allow what was not.
+fn crossings(all: &[Crossing], now: Timestamp) -> String {
+    let (mut clients, mut shown): (Vec<_>, Vec<_>) = all.iter().partition(|seen| seen.from.is_outside());
+    clients.sort_by_key(|seen| Reverse(seen.count));
+    let more = clients.len().saturating_sub(MAX_CLIENTS);
+    shown.extend(clients.into_iter().take(MAX_CLIENTS));
+    let rows = shown.iter().map(|seen| {
+        let addresses = Vec::from_iter(seen.addresses.iter().map(ToString::to_string)).join(",");
+        let (ago, service) = (time::ago(parse_time(&seen.last_seen), now), seen.service());
+        format!(
+            "{}\t{}\t{service}\t{}\t{}\t{ago}\t{addresses}",
+            seen.source(),
+            seen.destination(),
+            seen.verdict,
+            seen.count
+        )
+    });
+    let heading = "SOURCE\tDESTINATION\tPORT\tVERDICT\tCOUNT\tLAST SEEN\tADDRESSES".to_owned();
+    let mut text = table::align(&Vec::from_iter([heading].into_iter().chain(rows)));
+    if more > 0 {
+        text += &format!("and {more} more clients from outside: see --format json\n");
+    }
+    let advice: BTreeSet<&String> =
+        shown.iter().map(|seen| &seen.help).filter(|help| !help.is_empty()).collect();
+    text.extend(advice.into_iter().map(|help| format!("  {help}\n")));
+    text
+}
+
 /// A line for each change.
 fn lines(new: &Flows, now: Timestamp) -> String {
     let flows = new.flows.iter().map(|f| {
@@ -127,7 +168,17 @@ fn lines(new: &Flows, now: Timestamp) -> String {
         .unresolved
         .iter()
         .map(|u| format!("{} -> {}: {} unresolved ({})", u.from, u.name, u.count, u.cause));
+    let crossings = new.crossings.iter().map(|seen| {
+        format!(
+            "{} -> {}, {}: {} {}",
+            seen.source(),
+            seen.destination(),
+            seen.service(),
+            seen.count,
+            seen.verdict
+        )
+    });
     let drops = new.drops.iter().map(|d| format!("node {}: {} dropped ({})", d.node, d.packets, d.reason));
     let second = time::rfc3339(Timestamp(now.0 - now.0 % 1000));
-    flows.chain(names).chain(drops).map(|line| format!("{second} {line}\n")).collect()
+    flows.chain(crossings).chain(names).chain(drops).map(|line| format!("{second} {line}\n")).collect()
 }

@@ -86,6 +86,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Doctor(args) => doctor::run(&connect().await?, args).await,
         Command::Wait(args) => wait::run(&connect().await?, args).await,
         Command::Events(args) => events::run(&connect().await?, args).await,
+        Command::Policy(command) => policy::run(&connect().await?, command).await,
         Command::Flows(args) => flows::run(&connect().await?, args).await,
         Command::Info(args) => system::info(&connect().await?, args).await,
         Command::Search(args) => image::search(&connect().await?, args).await,

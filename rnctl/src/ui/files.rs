@@ -17,6 +17,7 @@ const FILES: &[(&str, &str)] = embedded![
     "main.js",
     "route.js",
     "widgets.js",
+    "views/border.js",
     "views/events.js",
     "views/findings.js",
     "views/logs.js",

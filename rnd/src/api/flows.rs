@@ -22,12 +22,15 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 /// `GET /rn/flows`: on a manager the sum of all nodes, unless `local` is set. With `minutes`, only the last ones, and only
 /// services that still exist.
 pub async fn list(State(swarm): State<Swarm>, State(nodes): State<Nodes>, query: Params) -> Answer {
-    let minutes = minutes(query.text("minutes"))?;
+    json(&collect(&swarm, &nodes, minutes(query.text("minutes"))?, query.flag("local")).await)
+}
+
+pub(super) async fn collect(swarm: &Swarm, nodes: &Nodes, minutes: Option<u64>, is_local: bool) -> Flows {
     let since = minutes.map(|minutes| Timestamp(Timestamp::now().0.saturating_sub(minutes * 60_000)));
     // This manager's own state needs no leader.
     let known = swarm.with_member(|member| Some((member.local_manager.store()?.read(), member.node_id())));
-    let Some((state, own)) = known.flatten().filter(|_| !query.flag("local")) else {
-        return json(&Flows::merged([flows::of_node(&swarm.context, since).await]));
+    let Some((state, own)) = known.flatten().filter(|_| !is_local) else {
+        return Flows::merged([flows::of_node(&swarm.context, since).await]);
     };
     let others: Vec<_> = state.nodes.values().filter(|node| node.id != own).cloned().collect();
     let path = format!("/rn/flows?local=1&minutes={}", minutes.map(|n| n.to_string()).unwrap_or_default());
@@ -41,9 +44,10 @@ pub async fn list(State(swarm): State<Swarm>, State(nodes): State<Nodes>, query:
     if since.is_some() {
         let exists = |end: &End| end.kind != "service" || state.services.named(&end.name).is_some();
         all.flows.retain(|flow| exists(&flow.from) && exists(&flow.to));
+        all.crossings.retain(|seen| exists(&seen.from) && exists(&seen.to));
         all.unresolved.retain(|name| exists(&name.from));
     }
-    json(&all)
+    all
 }
 
 fn minutes(text: &str) -> Result<Option<u64>, ApiError> {

@@ -59,10 +59,18 @@ pub async fn create(
     if spec.name.is_empty() {
         spec.name = spec::invented_name(rand::random());
     }
+    require_level(&managers, &spec).await?;
     let warnings = warnings_for(&spec);
     let request = pb::CreateServiceRequest { spec: Some((&spec).into()) };
     let made = managers.control().create_service(request).await?.into_inner();
     json_with(StatusCode::CREATED, &ServiceCreateResponse { id: made.id, warnings })
+}
+
+async fn require_level(managers: &Managers, spec: &model::ServiceSpec) -> Result<(), ApiError> {
+    if model::policy::has_border(&spec.labels, &spec.endpoint) {
+        manager::level::require_border(managers.cluster().await?.level)?;
+    }
+    Ok(())
 }
 
 pub(super) fn warnings_for(spec: &model::ServiceSpec) -> Vec<String> {
@@ -123,6 +131,7 @@ pub async fn update(
         let mut spec = model::ServiceSpec::try_from(spec)?;
         spec.task.container.pull_auth = credentials_for(&spec.task.container.image, &headers);
         networks.name_predefined(&mut spec.task.networks);
+        require_level(&managers, &spec).await?;
         warnings = warnings_for(&spec);
         let is_by_hand = changes::is_of_stack(&spec) && !query.flag(changes::FROM_FILE);
         if is_by_hand || !spec.task.container.mounts.is_empty() {

@@ -44,6 +44,9 @@ pub async fn update(State(managers): State<Managers>, query: Params, Json(spec):
     let version = query.version()?;
     let now = managers.cluster().await?;
     let wanted: ClusterSpec = spec.onto(&now.spec)?;
+    if wanted.labels.contains_key(proto::model::policy::PUBLISH_FROM_LABEL) {
+        manager::level::require_border(now.level)?;
+    }
     let request = pb::UpdateClusterRequest {
         version,
         spec: Some((&wanted).into()),

@@ -238,6 +238,12 @@ async fn flows_part(numbers: &mut Numbers<'_>, engine: &Engine) {
     let unresolved = engine.dns_counts().unresolved.by_caller().into_iter();
     let unresolved = unresolved.map(|(from, n)| (labels(["from_kind", "from"], from), n));
     numbers.many("dns_unresolved", "Queries for names that did not resolve", unresolved);
+    let audited = engine.flows().audited();
+    numbers.one(
+        "audited_connections",
+        "Connections that rules would have refused, and have only counted",
+        audited,
+    );
     let drops = flows::drops(engine).await.into_iter();
     let drops = drops.map(|(reason, n)| (vec![("reason", reason.to_string())], n));
     numbers.many("dropped_packets", "Packets that rn's rules have dropped or rejected", drops);

@@ -81,6 +81,7 @@ impl Tracer<'_> {
             ..Observations::default()
         };
         seen.port = port.or(seen.lowest_open_port());
+        self.add_client_rule(&mut seen).await;
         let connect = ConnectQuery {
             workload: Some(workload),
             to: seen.destinations(),
@@ -89,6 +90,21 @@ impl Tracer<'_> {
         };
         seen.attempts = self.ask(seen.node.as_ref(), &connect).await?;
         Ok(self.watch_failure(seen, connect.workload).await)
+    }
+
+    /// A container that calls a node's published port counts as its own node there.
+    async fn add_client_rule(&self, seen: &mut Observations) {
+        let addr_of = |id: &NodeId| self.directory.nodes.get(id)?.description.as_ref()?.advertise_addr;
+        let is_called = |id: &&NodeId| addr_of(id).is_some_and(|addr| seen.route.addrs.contains(&addr));
+        let (Some(server), Some(port)) = (self.directory.nodes.keys().find(is_called), seen.port) else {
+            return;
+        };
+        let client = seen.node.as_ref().and_then(addr_of);
+        let query = RouteQuery::Published { port, protocol: seen.protocol, client };
+        if let Ok(Route { client_rule: Some(rule), .. }) = self.ask(Some(server), &query).await {
+            seen.route.client_rule = Some(rule);
+            seen.client_addr = client;
+        }
     }
 
     async fn node(&self, key: Option<String>) -> Result<Option<NodeId>, ApiError> {

@@ -32,10 +32,6 @@ pub struct Remedy {
     pub rule: String,
 }
 
-pub fn ports(port: Option<(Protocol, Port)>) -> Ports {
-    port.map_or(Ports::All, |(protocol, port)| Ports::Range(PortRange::one(protocol, port)))
-}
-
 pub fn subject(end: &End) -> Option<Subject> {
     match end {
         End::Service(name) => Some(Subject::Service(name.clone())),
@@ -96,9 +92,9 @@ impl Remedy {
                 Some(Self::for_client(subject(to)?, port?, &allowed(port?)?, *client, assigned))
             }
             (from, End::Outside, Some(remote)) => {
-                Some(Self::for_destination(subject(from)?, &remote.to_string(), ports(port)))
+                Some(Self::for_destination(subject(from)?, &remote.to_string(), Ports::of(port)))
             }
-            (End::Service(caller), to, _) => Some(Self::for_caller(subject(to)?, caller, ports(port))),
+            (End::Service(caller), to, _) => Some(Self::for_caller(subject(to)?, caller, Ports::of(port))),
             _ => None,
         }
     }

@@ -17,6 +17,8 @@ pub struct PublishedPort {
     pub mode: PublishMode,
     /// It has a task on a node that this one hears.
     pub is_served: bool,
+    /// The nodes may not be among its clients, so they cannot check it.
+    pub is_restricted: bool,
 }
 
 /// How sure a node is that it is the silent ones who are cut off.
@@ -89,7 +91,10 @@ impl Fitness {
     }
 
     fn checked(&self) -> impl Iterator<Item = &PublishedPort> {
-        self.ports.iter().filter(|port| port.protocol == Protocol::Tcp).take(MAX_CHECKED_PORTS)
+        self.ports
+            .iter()
+            .filter(|port| port.protocol == Protocol::Tcp && !port.is_restricted)
+            .take(MAX_CHECKED_PORTS)
     }
 
     pub fn checked_ports(&self) -> Vec<Port> {
@@ -109,6 +114,7 @@ mod tests {
 
     fn fitness(served: u16, side: Side) -> Fitness {
         let port = |port| PublishedPort {
+            is_restricted: false,
             port,
             protocol: Protocol::Tcp,
             host_ip: None,

@@ -6,7 +6,8 @@ pub use gossip::Fence;
 use gossip::Roster;
 use proto::model::{
     Config, ConfigId, EndpointDigest, Network, NetworkId, Node, Secret, SecretId, ServiceId, ServiceOutline,
-    Task, TaskId, policy::SwarmPolicy,
+    Task, TaskId,
+    policy::{self, SwarmPolicy},
 };
 
 /// This node's assignments: everything that a worker needs to know about the cluster.
@@ -46,6 +47,16 @@ impl Assigned {
     pub fn has_tasks_of(&self, other: &Self) -> bool {
         let mut pairs = self.tasks.values().zip(other.tasks.values());
         self.tasks.len() == other.tasks.len() && pairs.all(|(task, other)| Arc::ptr_eq(task, other))
+    }
+
+    /// Whether both certainly allow the same connections.
+    pub fn has_rules_of(&self, other: &Self) -> bool {
+        fn ruled(assigned: &Assigned) -> impl Iterator<Item = &Arc<ServiceOutline>> {
+            assigned.services.values().filter(|service| policy::has_rules(&service.labels, &service.endpoint))
+        }
+        // Callers are chosen by their names and labels, so any service can matter to another's rule.
+        let has_none = || ruled(self).chain(ruled(other)).next().is_none();
+        self.policy == other.policy && (Arc::ptr_eq(&self.services, &other.services) || has_none())
     }
 
     /// Whether this follows `earlier`, and only says more about other nodes and their tasks. The desired state takes those from gossip.

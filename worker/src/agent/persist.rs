@@ -212,7 +212,8 @@ fn told<T>(kept: Loaded<T>, instead: &str) -> Option<T> {
 /// For how long a change of the assignments may wait until it is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Urgency {
-    /// This node's tasks. At the next start there must be no container whose task is not on disk.
+    /// This node's tasks. At the next start there must be no container whose task is not on disk. Also rules,
+    /// or that start would open what they have closed.
     AtOnce,
     /// Services, networks and nodes.
     Soon,
@@ -226,7 +227,7 @@ impl Urgency {
             let roster = assigned.roster.as_ref()?;
             Some((roster.members.clone(), roster.down.clone(), roster.removed.clone()))
         };
-        if !now.has_tasks_of(stored) {
+        if !now.has_tasks_of(stored) || !now.has_rules_of(stored) {
             Self::AtOnce
         } else if now.changes_only_roster_of(stored) && nodes(stored) == nodes(now) {
             Self::Eventually

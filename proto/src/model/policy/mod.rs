@@ -235,6 +235,19 @@ impl SwarmPolicy {
     }
 }
 
+/// Whether a service has any rule.
+pub fn has_rules(labels: &Labels, endpoint: &EndpointSpec) -> bool {
+    endpoint.callers.is_some() || has_border(labels, endpoint)
+}
+
+/// Whether a service has a rule that needs [`Level::BORDER`](super::Level::BORDER).
+pub fn has_border(labels: &Labels, endpoint: &EndpointSpec) -> bool {
+    let has_ports = |caller: &Caller| matches!(caller, Caller::Service(_, Ports::Range(_)));
+    [ALLOW_TO_LABEL, EGRESS_ADDRESS_LABEL, POLICY_LABEL].iter().any(|key| labels.contains_key(*key))
+        || endpoint.ports.iter().any(|port| port.from.is_some())
+        || endpoint.callers.iter().flatten().any(has_ports)
+}
+
 fn label<T>(
     labels: &Labels,
     key: &str,

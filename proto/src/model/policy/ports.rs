@@ -86,6 +86,11 @@ pub enum Ports {
 }
 
 impl Ports {
+    /// The least that includes this port.
+    pub fn of(port: Option<(Protocol, Port)>) -> Self {
+        port.map_or(Self::All, |(protocol, port)| Self::Range(PortRange::one(protocol, port)))
+    }
+
     /// Whether they include this port. None stands for a protocol without ports.
     pub fn includes(self, port: Option<(Protocol, Port)>) -> bool {
         match self {

@@ -11,6 +11,7 @@ import { worstFirst } from "../health.js";
 import * as live from "../live.js";
 import { here, link, matches, route } from "../route.js";
 import { badge, dot, loaded, modes, muted, networkChip, none, notice, panel, table } from "../widgets.js";
+import { border } from "./border.js";
 
 /** The vertices of a map that shares its view with other things. */
 const SMALL = 12;
@@ -36,6 +37,8 @@ export function mapView(cluster) {
   return [
     h("div.tall", {}, panel("Who talks to whom", controls, withTraffic(cluster, draw))),
     flows && counts(cluster, flows),
+    flows?.Crossings &&
+      border(flows.Crossings.filter((seen) => concerns(cluster, seen.Remote, endName(seen.From), endName(seen.To)))),
   ];
 }
 
@@ -126,12 +129,20 @@ function zoomControl() {
   );
 }
 
+/**
+ * Whether a row with these names passes the filter, and belongs to the chosen stack.
+ * @type {(cluster: Cluster, ...names: string[]) => boolean}
+ */
+function concerns(cluster, ...names) {
+  const { stack } = route.options;
+  const isInStack = () => cluster.Services.some((service) => service.Stack === stack && names.includes(service.Name));
+  return matches(...names) && (!stack || isInStack());
+}
+
 /** @type {(cluster: Cluster, flows: Flows) => Element} */
 function counts(cluster, { Flows, Unresolved, Drops }) {
-  const { stack } = route.options;
-  const inStack = new Set(cluster.Services.filter((service) => service.Stack === stack).map((service) => service.Name));
   /** @param {string[]} names */
-  const isWanted = (...names) => matches(...names) && (!stack || names.some((name) => inStack.has(name)));
+  const isWanted = (...names) => concerns(cluster, ...names);
   const flows = Flows.filter((flow) => isWanted(endName(flow.From), endName(flow.To)));
   flows.sort((a, b) => failures(b) - failures(a) || b.Opened - a.Opened);
   const names = Unresolved.filter((name) => isWanted(endName(name.From), name.Name));

@@ -70,10 +70,9 @@ impl SpecFlags {
             spec.labels.insert(OVERLAY_IPV6.into(), ipv6.to_string());
         }
         spec.labels.extend(self.wireguard.map(|on| (WIREGUARD_LABEL.into(), on.to_string())));
-        match self.publish_from.iter().cloned().reduce(|all, more| all.union(&more)) {
-            Some(clients) if clients.is_everybody() => _ = spec.labels.remove(PUBLISH_FROM_LABEL),
-            Some(clients) => _ = spec.labels.insert(PUBLISH_FROM_LABEL.into(), clients.to_string()),
-            None => {}
+        // The daemon merges the swarm's labels, so `any` has to be written too.
+        if let Some(clients) = self.publish_from.iter().cloned().reduce(|all, more| all.union(&more)) {
+            spec.labels.insert(PUBLISH_FROM_LABEL.into(), clients.to_string());
         }
         if let Some(expiry) = self.cert_expiry {
             spec.ca_config.node_cert_expiry = nanos("--cert-expiry", expiry)?;

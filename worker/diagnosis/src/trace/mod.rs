@@ -195,6 +195,9 @@ impl Observations {
             .map(|n| &n.id);
         let others = ready.filter(|id| Some(*id) != node && Some(addr) == advertised);
         let client = others.min_by_key(|id| Some(*id) != directory.me.as_ref()).or(node);
+        // Behind NAT a node does not reach its own public address.
+        let is_own = client == node && enforced.is_some() && self.route.addrs.is_empty();
+        let addr = if is_own { Ipv4Addr::LOCALHOST.into() } else { addr };
         (client.cloned(), vec![(addr, self.port.unwrap_or_default()).into(); count])
     }
 }

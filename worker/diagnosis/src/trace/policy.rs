@@ -12,11 +12,7 @@ use super::{
     facts::{CallerRule, ClientRule, DestinationRule, Outcome},
     list,
 };
-use crate::{
-    Subject,
-    parties::Party,
-    remedy::{self, Remedy},
-};
+use crate::{Subject, parties::Party, remedy::Remedy};
 
 fn subject(party: &Party) -> Subject {
     if party.is_service {
@@ -47,15 +43,17 @@ impl Explanation<'_> {
 
     pub(super) fn policy(&mut self) {
         let route = self.route;
-        let Some(source) = &route.source else {
-            return route.client_rule.iter().for_each(|rule| self.clients(rule));
-        };
-        if let Some(rule) = &route.destination_rule {
-            self.destinations(source, rule);
+        if let Some(source) = &route.source {
+            if let Some(rule) = &route.destination_rule {
+                self.destinations(source, rule);
+            }
+            self.exits(source);
+            if let Some(network) = &route.network {
+                self.callers(source, network);
+            }
         }
-        self.exits(source);
-        if let Some(network) = &route.network {
-            self.callers(source, network);
+        if let Some(rule) = &route.client_rule {
+            self.clients(rule);
         }
     }
 
@@ -76,7 +74,7 @@ impl Explanation<'_> {
                 (format!("{callee} restricts its callers, and {name} is not among them"), Ports::All)
             } else {
                 let allowed = list(ports.iter().map(|ports| format!("{name}{ports}")));
-                (format!("{callee} lets {name} in at other ports only: {allowed}"), remedy::ports(port))
+                (format!("{callee} lets {name} in at other ports only: {allowed}"), Ports::of(port))
             };
             let help = if *is_service {
                 Remedy::for_caller(server, name, wanted).to_string()
@@ -103,7 +101,7 @@ impl Explanation<'_> {
         let enforced = self.route.destination_rule.as_ref().filter(|rule| rule.mode == PolicyMode::Enforce);
         let is_refused = enforced.is_some_and(|rule| !rule.destinations.allows_name(&name));
         if is_refused {
-            let remedy = Remedy::for_destination(subject(source), &name, remedy::ports(self.port()));
+            let remedy = Remedy::for_destination(subject(source), &name, Ports::of(self.port()));
             let message =
                 format!("{} restricts its destinations, and no rule has the name {name}", source.name);
             self.fail(Step::Policy, message, remedy.to_string());
@@ -128,7 +126,7 @@ impl Explanation<'_> {
         let may_ask = !is_asked || destinations.allows_name(self.route.expansion.as_ref().unwrap_or(&host));
         let refused =
             names.iter().find(|(addr, names)| !may_ask || !destinations.allows(**addr, names, port));
-        let ports = remedy::ports(port);
+        let ports = Ports::of(port);
         let Some((_, known_as)) = refused else {
             return self.pass(Step::Policy, format!("{name} may go to {host}{ports}"));
         };

@@ -1,9 +1,14 @@
 //! What has crossed a border, or has tried to: by destination and port, for all protocols. Rules are suggested from these. Pure.
 
-use std::{collections::BTreeSet, fmt, net::IpAddr, num::NonZeroUsize};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    net::IpAddr,
+    num::NonZeroUsize,
+};
 
 use lru::LruCache;
-use proto::model::{Port, Timestamp};
+use proto::model::{Port, Protocol, Timestamp};
 
 use super::End;
 
@@ -59,6 +64,17 @@ pub enum Transport {
     Lookup,
 }
 
+impl Transport {
+    /// The name of an IP protocol, or its number.
+    pub fn protocol_name(number: u8) -> String {
+        match (Protocol::of_number(number), i32::from(number)) {
+            (Some(protocol), _) => protocol.to_string(),
+            (None, libc::IPPROTO_ICMP | libc::IPPROTO_ICMPV6) => "icmp".to_owned(),
+            (None, _) => number.to_string(),
+        }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Crossing {
     pub from: End,
@@ -83,16 +99,22 @@ struct OfCaller {
     has_forgotten: bool,
 }
 
-pub(super) struct Crossings(LruCache<End, OfCaller>);
+pub(super) struct Crossings {
+    callers: LruCache<End, OfCaller>,
+    /// Nothing is forgotten of these.
+    pub totals: BTreeMap<Verdict, u64>,
+}
 
 impl Crossings {
     pub fn new() -> Self {
-        Self(LruCache::new(CALLERS))
+        Self { callers: LruCache::new(CALLERS), totals: BTreeMap::new() }
     }
 
     pub fn add(&mut self, crossing: Crossing, addr: Option<IpAddr>, count: u64, now: Timestamp) {
+        let total = self.totals.entry(crossing.verdict).or_default();
+        *total = total.saturating_add(count);
         let new = || OfCaller { crossings: LruCache::sparse(MAX_CROSSINGS), has_forgotten: false };
-        let OfCaller { crossings, has_forgotten } = self.0.get_or_insert_mut_ref(&crossing.from, new);
+        let OfCaller { crossings, has_forgotten } = self.callers.get_or_insert_mut_ref(&crossing.from, new);
         *has_forgotten |= crossings.len() == MAX_CROSSINGS.get() && !crossings.contains(&crossing);
         let tally = crossings.get_or_insert_mut(crossing, Tally::default);
         (tally.count, tally.last_seen) = (tally.count.saturating_add(count), now);
@@ -102,11 +124,11 @@ impl Crossings {
     }
 
     pub fn list(&self) -> Vec<(Crossing, Tally)> {
-        let all = self.0.iter().flat_map(|(_, caller)| &caller.crossings);
+        let all = self.callers.iter().flat_map(|(_, caller)| &caller.crossings);
         all.map(|(crossing, tally)| (crossing.clone(), tally.clone())).collect()
     }
 
     pub fn incomplete(&self) -> Vec<End> {
-        self.0.iter().filter(|(_, caller)| caller.has_forgotten).map(|(end, _)| end.clone()).collect()
+        self.callers.iter().filter(|(_, caller)| caller.has_forgotten).map(|(end, _)| end.clone()).collect()
     }
 }

@@ -105,6 +105,8 @@ pub struct Outcomes {
 
 /// What this node has counted.
 pub struct Flows {
+    /// When it has begun to.
+    pub since: Timestamp,
     pairs: Mutex<LruCache<(End, End), History>>,
     crossings: Mutex<Crossings>,
     drops: Mutex<Drops>,
@@ -114,6 +116,7 @@ pub struct Flows {
 impl Flows {
     fn new(fast_path: Option<Arc<MeshPrograms>>) -> Self {
         Self {
+            since: Timestamp::now(),
             pairs: Mutex::new(LruCache::new(PAIRS)),
             crossings: Mutex::new(Crossings::new()),
             drops: Mutex::default(),
@@ -129,6 +132,11 @@ impl Flows {
     /// All since the daemon's start.
     pub fn crossings(&self) -> Vec<(Crossing, Tally)> {
         self.crossings.lock().list()
+    }
+
+    /// The connections that rules would have refused.
+    pub fn audited(&self) -> u64 {
+        self.crossings.lock().totals.get(&Verdict::Audited).copied().unwrap_or_default()
     }
 
     /// The callers that have had more than [`MAX_CROSSINGS`].

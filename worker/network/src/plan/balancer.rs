@@ -65,9 +65,13 @@ fn itself(p: &Planner<'_>, network: &DesiredNetwork) -> Elements {
     let interfaces = p.desired.sandboxes.values().flat_map(|sandbox| &sandbox.interfaces);
     let here = interfaces.filter(|interface| interface.network.as_ref() == Some(&network.id));
     let addrs: Vec<IpAddr> = here.flat_map(|interface| &interface.addrs).map(|a| a.addr).collect();
+    let from_gateway = |addr: &IpAddr| {
+        let gateway = network.gateways.iter().find(|gateway| gateway.subnet().contains(addr))?;
+        Some(Element::map([Part::from(*addr), Part::from(*addr)], [Part::from(gateway.addr)]))
+    };
     let of_family = |(set, v4): (&str, bool)| {
         let same = addrs.iter().filter(|addr| addr.is_ipv4() == v4);
-        (set.to_owned(), same.map(|addr| Element::key([Part::from(*addr), Part::from(*addr)])).collect())
+        (set.to_owned(), same.filter_map(from_gateway).collect())
     };
     Elements::from([("itself4", true), ("itself6", false)].map(of_family))
 }

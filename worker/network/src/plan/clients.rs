@@ -87,8 +87,7 @@ impl ClientFilter {
             let scope = if is_at_one { &mut at_one } else { &mut at_all };
             scope.add(port, &mut elements);
         }
-        // The bridges of local networks can have any name, but all of our devices are in one group.
-        let is_own = format!("iifgroup {} meta iifkind \"bridge\"", kernel::LINK_GROUP);
+        let is_own = super::rulesets::from_own_bridge();
         let text = [
             records::text(records::ATTEMPTS),
             format!(

@@ -120,17 +120,23 @@ fn all_like(addr: IpAddr) -> IpAddr {
 }
 
 /// Published ports whose clients can reach the container directly. If there are too many for the map, the rest take the
-/// normal path through the machine's rules.
+/// normal path through the machine's rules. So do restricted ports, and all on the network of a restricted container.
 fn ports(desired: &NodeDesired, machine: impl IntoIterator<Item = IpAddr>) -> BTreeMap<SocketAddr, Target> {
     let has_icc = |network: &NetworkId| {
         let state = desired.networks.get(network).map(|network| &network.state);
         matches!(state, Some(DriverState::Bridge(bridge)) if bridge.icc)
     };
     let interfaces = desired.sandboxes.values().flat_map(|sandbox| &sandbox.interfaces);
-    let open = interfaces.filter_map(|i| Some((i.network.as_ref().filter(|n| has_icc(n))?, &i.addrs)));
+    let confined = desired.sandboxes.values().filter(|sandbox| sandbox.is_confined);
+    let confined: BTreeSet<&NetworkId> = confined.flat_map(Sandbox::networks).collect();
+    let is_open = |network: &&NetworkId| has_icc(network) && !confined.contains(network);
+    let open = interfaces.filter_map(|i| Some((i.network.as_ref().filter(is_open)?, &i.addrs)));
     let open: BTreeMap<IpAddr, &NetworkId> =
         open.flat_map(|(network, addrs)| addrs.iter().map(move |a| (a.addr, network))).collect();
-    let published = desired.ports.bridges.iter().filter(|(port, _)| port.protocol == Protocol::Tcp);
+    let is_restricted =
+        |port| desired.ports.restricted_bridges.iter().any(|rule| rule.ports.contains(Protocol::Tcp, port));
+    let published = desired.ports.bridges.iter();
+    let published = published.filter(|(port, _)| port.protocol == Protocol::Tcp && !is_restricted(port.port));
     let published = published.flat_map(|(port, to)| to.iter().map(move |(addr, at)| (port, *addr, *at)));
     let led = published.filter_map(|(port, addr, at)| {
         let on = port.addr.unwrap_or_else(|| all_like(addr));

@@ -11,7 +11,7 @@ use network::{
     egress::Lookups,
     flows::{Crossing, End, Remote, Tally, Transport, Verdict},
 };
-use proto::model::{ContainerView, Protocol, Timestamp, WorkloadId, policy::PolicyMode};
+use proto::model::{ContainerView, Timestamp, WorkloadId, policy::PolicyMode};
 
 use super::Engine;
 
@@ -83,10 +83,12 @@ impl Engine {
         let Crossing { from, to, remote, transport, verdict } = crossing;
         let at = match *transport {
             Transport::Lookup => "the look-up".to_owned(),
-            Transport::Packets { protocol, port } => match Protocol::of_number(protocol) {
-                Some(protocol) => format!("port {port}/{protocol}"),
-                None => format!("IP protocol {protocol}"),
-            },
+            Transport::Packets { protocol, port: 0 } => {
+                format!("protocol {}", Transport::protocol_name(protocol))
+            }
+            Transport::Packets { protocol, port } => {
+                format!("port {port}/{}", Transport::protocol_name(protocol))
+            }
         };
         let (owner, kind, what) = match remote {
             Some(client) if *from == End::Outside => (to, RuleKind::Client, format!("from {client}, {at}")),

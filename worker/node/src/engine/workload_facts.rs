@@ -48,7 +48,7 @@ fn one_line(text: &str) -> String {
 impl Engine {
     /// `with_output`: also what programs have printed, which may hold secrets.
     pub async fn workload_facts(&self, with_output: bool) -> Workloads {
-        let mut all = self.containers().list(false).await;
+        let (mut all, _) = tokio::join!(self.containers().list(false), self.current_flows());
         all.sort_by_key(|container| Reverse(container.run.started_at));
         let troubled =
             all.iter().filter_map(|container| Some((container, troubled(container, with_output)?)));

@@ -13,11 +13,12 @@ const REQUEST: u32 = 1;
 /// Translates packets that reach the overlay's bridge for a virtual IP. Pings are left to the bridge, which answers them.
 ///
 /// `input` refuses virtual IPs without a backend before conntrack has stored the flow, which a sender without pauses would keep
-/// alive for ever. `postrouting`: a task that is led to itself would drop a packet from its own address.
+/// alive for ever. `postrouting`: a task that is led to itself would drop a packet from its own address, so it sees
+/// the gateway's. Masquerading could choose a virtual IP instead, which is no known caller.
 pub fn balancer() -> Ruleset {
     let body = format!(
-        "{} set itself4 {{ typeof ip saddr . ip daddr; }}
- set itself6 {{ typeof ip6 saddr . ip6 daddr; }}
+        "{} map itself4 {{ typeof ip saddr . ip daddr : ip saddr; }}
+ map itself6 {{ typeof ip6 saddr . ip6 daddr : ip6 saddr; }}
  chain prerouting {{
   type nat hook prerouting priority dstnat
   meta l4proto != {TRANSPORTS} accept
@@ -44,8 +45,8 @@ pub fn balancer() -> Ruleset {
  }}
  chain postrouting {{
   type nat hook postrouting priority srcnat
-  ip saddr . ip daddr @itself4 masquerade
-  ip6 saddr . ip6 daddr @itself6 masquerade
+  snat ip to ip saddr . ip daddr map @itself4
+  snat ip6 to ip6 saddr . ip6 daddr map @itself6
  }}
 ",
         virtual_addresses()

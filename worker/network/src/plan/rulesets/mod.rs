@@ -317,6 +317,11 @@ pub fn bridges(names: &Names, settings: &BridgeSettings, exceptions: bool) -> Ru
     Ruleset { family: Family::Inet, table: names.bridge_table.clone(), body, elements: Vec::new() }
 }
 
+/// Matches packets from containers. The bridges of local networks can have any name, but all of our devices are in one group.
+pub(super) fn from_own_bridge() -> String {
+    format!("iifgroup {} meta iifkind \"bridge\"", kernel::LINK_GROUP)
+}
+
 /// The routing mesh. `plan/mesh.rs` describes the path of a packet.
 ///
 /// `refuse` answers TCP with a reset, since the kernel limits ICMP errors to about one per second and client.
@@ -370,15 +375,18 @@ pub fn mesh(
         body += &ranges::chains(&set);
     }
     // Hairpin: this node connects to another one, and the chosen task is on this node. Without source NAT it would receive a
-    // packet from outside with its own address as source.
+    // packet from outside with its own address as source. Containers on local bridges would be masqueraded to the mesh
+    // device's first IPv4 address, which all nodes share.
     let own = |v4: bool| mesh.addrs.iter().find(|a| a.is_ipv4() == v4);
     let mut snat = String::new();
     if let Some(own) = own(true) {
         let _ = writeln!(
             snat,
             "  ct mark & {mask:#010x} == {entered:#010x} ip saddr {{ 127.0.0.0/8, {} }} snat ip to {own}
-  oifname \"{dev}\" ct mark & {mask:#010x} == {entered:#010x} ip saddr . ip daddr @hairpin4 snat ip to {own}",
-            subnets.v4
+  oifname \"{dev}\" ct mark & {mask:#010x} == {entered:#010x} ip saddr . ip daddr @hairpin4 snat ip to {own}
+  oifname \"{dev}\" ct mark & {mask:#010x} == {entered:#010x} meta nfproto ipv4 {} snat ip to {own}",
+            subnets.v4,
+            from_own_bridge()
         );
     }
     if let Some(own) = own(false) {

@@ -1,5 +1,7 @@
 //! Dry runs. They have a path of their own, since an older daemon would ignore a parameter and make the change.
 
+mod rules;
+
 use std::{sync::Arc, time::Duration};
 
 use axum::extract::State;
@@ -16,23 +18,27 @@ use proto::{
     pb,
 };
 
-use super::{Answer, request::Json, respond::json, services::warnings_for};
+use super::{Answer, flows, request::Json, respond::json, services::warnings_for};
 use crate::{
     managers::{Managers, all},
     networks::Networks,
     nodes::{Nodes, Question},
+    swarm::Swarm,
 };
 
 const PORTS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// `POST /rn/dry-run`.
 pub async fn run(
+    State(swarm): State<Swarm>,
     State(managers): State<Managers>,
     State(networks): State<Networks>,
     State(nodes): State<Nodes>,
     Json(changes): Json<Changes>,
 ) -> Answer {
     let members = managers.nodes().await?;
+    let named =
+        Vec::from_iter(changes.services.iter().map(|change| (change.id.clone(), change.spec.name.clone())));
     let mut translation = Translation { networks, refusals: Vec::new(), warnings: Vec::new() };
     let request = translation.request(changes, &members).await;
     let reply = managers.control().dry_run(request).await.map_err(of_leader)?.into_inner();
@@ -40,6 +46,17 @@ pub async fn run(
     let taken = ask_for_ports(&nodes, members, &services, &reply.tasks).await;
     let mut forecast = Forecast::try_from(reply).map_err(ApiError::from)?;
     forecast.problems.extend(taken.into_iter().map(problem));
+    let is_changed = |service: &&Service| {
+        named.iter().any(|(id, name)| service.id.as_str() == id || service.spec.name == *name)
+    };
+    let restricted = services.iter().filter(is_changed).map(|service| &service.spec);
+    let restricted = Vec::from_iter(restricted.filter(|spec| rules::enforced(spec).is_some()));
+    if !restricted.is_empty() {
+        let seen = flows::collect(&swarm, &nodes, None, false).await;
+        forecast
+            .problems
+            .extend(restricted.into_iter().flat_map(|spec| rules::problems(spec, &services, &seen)));
+    }
     translation.refusals.append(&mut forecast.refusals);
     json(&Forecast { refusals: translation.refusals, warnings: translation.warnings, ..forecast })
 }
