@@ -40,19 +40,19 @@ endif
 # The linter, the type checker and the browser driver for the page of `rnctl ui`. Building needs none of them.
 PAGE_TOOLS := rnctl/page/node_modules/.package-lock.json
 
-# The network between the hosts of `demo`, `test`, `test-kernel` and `chaos`: lan, cloud, vpn, thin, vpc, two-nics, ipv6-only, homes or front.
+# The network between the hosts of `demo`, `test`, `test-kernel`, `chaos` and `borders`: lan, cloud, vpn, thin, vpc, two-nics, ipv6-only, homes or front.
 ifdef SITE
 export RN_TEST_SITE := $(SITE)
 endif
 
 # With OPTIMISED=1 the slow tests run the programs of the packages, which saves most on emulated processors.
 ifdef OPTIMISED
-test-kernel test-vm test-upgrade test-clients chaos takeovers builds hosts diagnoses: export RN_PROGRAMS := $(PACKAGES)/build/release
-test-kernel test-vm test-upgrade test-clients chaos takeovers builds hosts diagnoses: packaged-programs
+test-kernel test-vm test-upgrade test-clients chaos takeovers builds hosts diagnoses borders: export RN_PROGRAMS := $(PACKAGES)/build/release
+test-kernel test-vm test-upgrade test-clients chaos takeovers builds hosts diagnoses borders: packaged-programs
 endif
 
 .DEFAULT_GOAL := help
-.PHONY: help deps build-deps build test test-kernel test-vm test-upgrade test-clients sim chaos takeovers builds hosts diagnoses fuzz check fmt demo demo-down bench bench-kernel bench-release release-check install packaged-programs dist deb clean
+.PHONY: help deps build-deps build test test-kernel test-vm test-upgrade test-clients sim chaos takeovers builds hosts diagnoses borders fuzz check fmt demo demo-down bench bench-kernel bench-release release-check install packaged-programs dist deb clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-13s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -161,6 +161,11 @@ diagnoses: deps ## let doctor judge generated stacks, healthy and with one fault
 	cargo build --workspace $(STARTED) --bin rn-diagnoses
 	$(BIN)/rn-diagnoses $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),40) --first $(or $(FIRST),0) --jobs $$(nproc))
 
+# The logs of a failed seed are kept in the target directory, below `borders`.
+borders: deps ## compare packets with a model of generated rules for ports and ways out: SEEDS=n runs n seeds (12), SEED=k runs one; SITE=name instead of the seed's
+	cargo build --workspace $(STARTED) --bin rn-borders
+	$(BIN)/rn-borders $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),12) --first $(or $(FIRST),0) --jobs $$(nproc))
+
 # Without a sanitizer, since that would need the nightly toolchain. cluster-tests/fuzz/ is a workspace of its own;
 # it starts from the product's lock file, so that the versions which are shipped are the ones that are fuzzed.
 fuzz: $(if $(TARGET),build-deps) ## fuzz a parser: TARGET=name, RUNS=n (1000000), DURATION=seconds; without TARGET, list the targets
@@ -173,7 +178,7 @@ fuzz: $(if $(TARGET),build-deps) ## fuzz a parser: TARGET=name, RUNS=n (1000000)
 # Each benchmark is a program that prints its results (BENCHES=name: only one). If one fails, the others still run.
 # `nodes` has three parts: itself, `hollow` and `detector`. It comes last, because it enlarges the kernel's neighbour table, which is
 # slower to read until the next boot. RocksDB is linked as in `install`, since that decides the memory figures.
-BENCHES := containers published docker_api convergence throughput round_trips counting names footprint readiness scale failover starved updates \
+BENCHES := containers published docker_api convergence throughput round_trips counting border names footprint readiness scale failover starved updates \
            probes edge sandbox volumes backends kernel raft_writes control_plane nodes
 
 ifdef QUICK

@@ -3,30 +3,22 @@
 //! One thread is both client and server, and they exchange one byte. So there is no scheduler's noise, and no application's work
 //! that would hide the cost. A second swarm without counting shows how much equal swarms differ.
 
-use std::{
-    fs,
-    io::{Read, Write},
-    net::{SocketAddr, TcpListener, TcpStream},
-    path::{Path, PathBuf},
-    process::ExitCode,
-    time::Instant,
-};
+use std::{net::SocketAddr, process::ExitCode};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use cluster_tests::{
     Cluster,
     bench::{
-        self, cores,
+        self,
+        connections::{CONNECTIONS, Place, Route},
         paths::{in_turn, path},
         table::{Aim, Table, Unit},
         task::Task,
     },
-    lan,
 };
 
 /// Many short rounds, so that the median is one that nothing has disturbed.
 const ROUNDS: usize = 300;
-const CONNECTIONS: u32 = 100;
 const PORT: u16 = 81;
 
 fn main() -> ExitCode {
@@ -74,62 +66,17 @@ impl Swarm {
         let far = task("far", 1, &["--publish", &format!("{PORT}:{PORT}")])?;
         manager.rnctl(&["wait", "--converged"])?;
 
-        let listen = |task: &Task| {
-            inside(&task.netns, &group(task.pid)?, || Ok(TcpListener::bind(("0.0.0.0", PORT))?))
-        };
+        let listen = |task: &Task| Place::of(task)?.listen(PORT);
         let by_vip = |name, server| -> Result<Route> {
             let to = SocketAddr::new(client.resolve(name, true)?, PORT);
-            Ok(Route { netns: client.netns.clone(), group: group(client.pid)?, to, server })
+            Ok(Route { from: Place::of(&client)?, to, server })
         };
         let (to, server) = (SocketAddr::new(manager.v4(), PORT), listen(&far)?);
         let routes = [
             by_vip("near", listen(&near)?)?,
             by_vip("far", server.try_clone()?)?,
-            Route { netns: cluster.client.path(), group: group("self")?, to, server },
+            Route { from: Place::outside(&cluster)?, to, server },
         ];
         Ok(Self { routes, cluster })
     }
-}
-
-/// From a client's namespace and cgroup to a server.
-struct Route {
-    netns: PathBuf,
-    group: PathBuf,
-    to: SocketAddr,
-    server: TcpListener,
-}
-
-impl Route {
-    /// Connections per second.
-    fn rate(&self) -> Result<f64> {
-        inside(&self.netns, &self.group, || {
-            cores::pin_thread(cores::GENERATOR)?;
-            let start = Instant::now();
-            for _ in 0..CONNECTIONS {
-                let mut client = TcpStream::connect(self.to)?;
-                let (mut server, mut byte) = (self.server.accept()?.0, [0]);
-                client.write_all(&byte)?;
-                server.read_exact(&mut byte)?;
-                server.write_all(&byte)?;
-                client.read_exact(&mut byte)?;
-            }
-            Ok(f64::from(CONNECTIONS) / start.elapsed().as_secs_f64())
-        })
-    }
-}
-
-/// The file by which a process joins the cgroup of another.
-fn group(pid: impl std::fmt::Display) -> Result<PathBuf> {
-    let all = fs::read_to_string(format!("/proc/{pid}/cgroup"))?;
-    let (mount, own) = (skip::group::hierarchy(), all.lines().find_map(|line| line.strip_prefix("0::/")));
-    mount.zip(own).map(|(mount, own)| mount.join(own).join("cgroup.procs")).context("no cgroup v2")
-}
-
-/// Sockets are counted by the cgroup in which they were created.
-fn inside<T: Send>(netns: &Path, other: &Path, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
-    let own = group("self")?;
-    fs::write(other, "0")?;
-    let result = lan::enter(netns, work);
-    fs::write(own, "0")?;
-    result?
 }

@@ -68,11 +68,7 @@ impl Cluster {
     }
 
     /// The same on this site.
-    pub(crate) fn at(
-        site: Site,
-        n: usize,
-        mut make: impl FnMut(&Lan, &Path, &str) -> Result<Host>,
-    ) -> Result<Self> {
+    pub fn at(site: Site, n: usize, mut make: impl FnMut(&Lan, &Path, &str) -> Result<Host>) -> Result<Self> {
         let lan = Lan::at(site)?;
         let client = Namespace::new("client")?;
         let dir = tempfile::Builder::new().prefix("rn-test-").tempdir()?;

@@ -208,20 +208,15 @@ impl Lan {
         self.site
     }
 
-    fn addrs(&self, host: u8) -> (Ipv4Addr, Ipv6Addr) {
-        let v4 = if self.site == Site::Vpc { [10, 0, 10, host] } else { [10, 77, 0, host] };
-        (v4.into(), Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, host.into()))
-    }
-
     /// The next hops of default routes. Real hosts have such routes; on most sites these lead nowhere.
     pub fn gateways(&self) -> (Ipv4Addr, Ipv6Addr) {
-        self.addrs(254)
+        self.site.addrs(254)
     }
 
     /// The next free device name and addresses.
     pub(crate) fn place(&self) -> Result<Port> {
         let n = self.next.fetch_add(1, Ordering::Relaxed);
-        let (v4, v6) = self.addrs(u8::try_from(n).context("a test segment has at most 250 hosts")?);
+        let (v4, v6) = self.site.addrs(u8::try_from(n).context("a test segment has at most 250 hosts")?);
         let advertised = if self.site.has(true) { v4.into() } else { v6.into() };
         Ok(Port { device: format!("p{n}"), second_device: None, v4, v6, advertised, site: self.site })
     }

@@ -38,13 +38,14 @@
 //! * [`wait`]: waits for a condition and reports why it did not hold. [`interrupt`]: cleans up after an interrupt.
 //! * [`chaos`]: a random workload under random faults, and its judges.
 //! * [`builds`]: generated Dockerfiles, built by rn and by dockerd. [`host_routing`]: generated hosts, with rn and without.
-//!   [`seeds`]: runs such a generator from the command line.
+//!   [`borders`]: generated rules for what may enter and leave a swarm. [`seeds`]: runs such a generator from the command line.
 //! * [`bench`]: shared code of the benchmarks in `benches/`.
 //!
 //! The tests do not use rn's own data structures, only what a user or another machine can see.
 
 pub mod apart;
 pub mod bench;
+pub mod borders;
 pub mod builds;
 pub mod cgroup;
 pub mod chaos;

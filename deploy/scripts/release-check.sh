@@ -7,7 +7,7 @@ set -euo pipefail
 target=$(realpath -m "$1")
 shift
 cd "$(dirname "$0")/../.."
-all=(check test test-upgrade test-clients sim chaos takeovers builds hosts diagnoses test-kernel test-vm fuzz packages cargo-install)
+all=(check test test-upgrade test-clients sim chaos takeovers builds hosts diagnoses borders test-kernel test-vm fuzz packages cargo-install)
 checks=("${@:-${all[@]}}")
 for check in "${checks[@]}"; do
     if [[ " ${all[*]} " != *" $check "* ]]; then
@@ -34,6 +34,7 @@ parts() { # of a check
         takeovers) seq 0 10 50 ;;
         builds) seq 0 100 400 ;;
         diagnoses) seq 0 40 80 ;;
+        borders) seq 0 24 96 ;;
         hosts) seq 0 50 150 ;;
         test-kernel) sed -n 's/^TESTS ?= //p' Makefile | tr ' ' '\n' ;;
         test-vm) sed -n '/packages/!s/^mod \(.*\);$/\1/p' cluster-tests/tests/vm/main.rs ;;
@@ -52,6 +53,7 @@ run() { # a check's part
         takeovers/*) make takeovers FIRST="$2" SEEDS=10 ;;
         builds/*) make builds FIRST="$2" SEEDS=100 ;;
         diagnoses/*) make diagnoses FIRST="$2" SEEDS=40 ;;
+        borders/*) make borders FIRST="$2" SEEDS=24 ;;
         hosts/*) make hosts FIRST="$2" SEEDS=50 ;;
         test-kernel/*) make test-kernel TESTS="$2" ;;
         test-vm/*) make test-vm THEME="$2::" ;;

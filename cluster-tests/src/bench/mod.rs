@@ -6,13 +6,14 @@
 //!
 //! * [`table`]: prints figures. [`paths`]: the same measurement over several paths, alternately.
 //! * [`iperf`], [`wrk`]: packaged traffic generators. [`queries`]: our own generator for DNS. [`running`]: programs in
-//!   the background.
+//!   the background. [`connections`]: opens new ones as fast as it can.
 //! * [`handmade`]: a network of plain `ip` and `nft` commands. [`nameserver`]: packaged name servers with the cluster's names.
 //! * [`dockerd`], [`podman`], [`runc`]: Debian's packages, to run the same commands. [`packages`]: unpacks them. [`requests`]:
 //!   HTTP requests to a daemon's socket.
 //! * [`watch`]: measures when something becomes true. [`task`]: a task as seen from outside. [`cores`], [`memory`]:
 //!   resources of processes. [`failover`]: the time without a leader.
 
+pub mod connections;
 pub mod cores;
 pub mod dockerd;
 pub mod failover;

@@ -71,17 +71,45 @@ pub fn ask(server: SocketAddr, question: &Question) -> Result<()> {
     question.check(&buffer[..n], 0)
 }
 
+/// What a server says about a name.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Reply {
+    Addresses(Vec<IpAddr>),
+    NoSuchName,
+    Failure,
+}
+
 /// The addresses of a name, according to the server.
 pub fn addresses(server: SocketAddr, name: &str, kind: Type) -> Result<Vec<IpAddr>> {
+    Ok(match reply(server, name, kind)? {
+        Reply::Addresses(addrs) => addrs,
+        Reply::NoSuchName | Reply::Failure => Vec::new(),
+    })
+}
+
+/// Sends a query, and returns the socket at which its answer arrives.
+pub fn send(server: SocketAddr, name: &str, kind: Type) -> Result<UdpSocket> {
     let socket = client(server)?;
     socket.send(&Question::new(name, kind, 0).packet())?;
+    Ok(socket)
+}
+
+/// Sends a query, and waits for its answer.
+pub fn reply(server: SocketAddr, name: &str, kind: Type) -> Result<Reply> {
     let mut buffer = [0; 1500];
-    let n = socket.recv(&mut buffer).context("no answer")?;
-    let reply = &buffer[..n];
+    let n = send(server, name, kind)?.recv(&mut buffer).context("no answer")?;
+    Ok(match buffer[3] & 0x0f {
+        0 => Reply::Addresses(addresses_in(&buffer[..n], kind)),
+        3 => Reply::NoSuchName,
+        _ => Reply::Failure,
+    })
+}
+
+fn addresses_in(reply: &[u8], kind: Type) -> Vec<IpAddr> {
     // This is no complete parser. It finds records by their constant bytes: type, class IN, and the length of an address.
     let length = if kind == Type::A { 4 } else { 16 };
     let record = |w: &[u8]| w[..4] == [0, kind as u8, 0, 1] && w[8..] == [0, length];
-    Ok(reply
+    reply
         .windows(10)
         .enumerate()
         .filter(|(_, window)| record(window))
@@ -90,11 +118,15 @@ pub fn addresses(server: SocketAddr, name: &str, kind: Type) -> Result<Vec<IpAdd
             Type::A => <[u8; 4]>::try_from(bytes).ok().map(IpAddr::from),
             Type::Aaaa => <[u8; 16]>::try_from(bytes).ok().map(IpAddr::from),
         })
-        .collect())
+        .collect()
 }
 
 fn client(server: SocketAddr) -> Result<UdpSocket> {
-    let socket = UdpSocket::bind(("127.0.0.1", 0))?;
+    let socket = UdpSocket::bind(match server.ip() {
+        IpAddr::V4(addr) if addr.is_loopback() => "127.0.0.1:0",
+        IpAddr::V4(_) => "0.0.0.0:0",
+        IpAddr::V6(_) => "[::]:0",
+    })?;
     socket.connect(server)?;
     socket.set_read_timeout(Some(PATIENCE))?;
     Ok(socket)

@@ -26,6 +26,12 @@ impl Dice {
         items[self.below(items.len())]
     }
 
+    /// Up to `n` of the items, in random order.
+    pub fn sample<T>(&mut self, items: impl IntoIterator<Item = T>, n: usize) -> Vec<T> {
+        let mut items: Vec<T> = items.into_iter().collect();
+        (0..n.min(items.len())).map(|_| items.swap_remove(self.below(items.len()))).collect()
+    }
+
     /// One of the items, unless there are none.
     pub fn pick<T>(&mut self, items: impl IntoIterator<Item = T>) -> Option<T> {
         let mut items: Vec<T> = items.into_iter().collect();

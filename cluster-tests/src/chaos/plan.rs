@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt, time::Duration};
 
 use super::{
+    border,
     chores::Chores,
     dice::Dice,
     edge,
@@ -75,6 +76,8 @@ pub struct Plan {
     pub(super) gossip_threshold: Option<usize>,
     /// Every third seed of a site ends with a restore of the state after the opening, and another verdict.
     pub restores: bool,
+    /// Three seeds in five have a service with rules for its traffic.
+    pub(super) has_border: bool,
     /// These come before any fault, so they have to succeed.
     pub(super) opening: Vec<Change>,
     pub(super) steps: Vec<Step>,
@@ -89,10 +92,12 @@ impl Plan {
     /// The same on another site than the seed's.
     pub fn at(site: Site, seed: u64, rounds: usize) -> Self {
         let has_records = seed / 2 % 2 == 1;
+        let has_border = seed % 5 < 3;
         let mut planner = Planner {
             site,
             dice: Dice::new(seed),
             edge_dice: Dice::new(!seed.rotate_left(32)),
+            border_dice: has_border.then(|| Dice::new(!seed.rotate_left(16))),
             workload: Workload::default(),
             chores: Chores::new(seed, has_records),
             roster: Roster::default(),
@@ -109,7 +114,7 @@ impl Plan {
 
         let (gossip_threshold, restores) =
             ((seed % 2 == 1).then_some(2), (seed + seed / Site::ALL.len() as u64) % 3 == 2);
-        Self { seed, rounds, site, gossip_threshold, restores, opening, steps: planner.steps }
+        Self { seed, rounds, site, gossip_threshold, restores, has_border, opening, steps: planner.steps }
     }
 }
 
@@ -128,6 +133,7 @@ struct Planner {
     site: Site,
     dice: Dice,
     edge_dice: Dice,
+    border_dice: Option<Dice>,
     workload: Workload,
     chores: Chores,
     roster: Roster,
@@ -153,6 +159,8 @@ impl Planner {
             let reaches = self.reaches();
             self.steps.extend(edge::next(&mut self.edge_dice, self.site, reaches, services.clone()));
             self.steps.extend(self.chores.next(self.reaches(), services, is_calm));
+            let reaches = self.reaches();
+            self.steps.extend(self.border_dice.as_mut().and_then(|dice| border::next(dice, reaches)));
         }
         while self.end_outage().is_some() {}
         self.steps.extend(self.spared().map(|host| Step::Move(host, Move::Activate)));

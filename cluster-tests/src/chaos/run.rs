@@ -5,6 +5,7 @@ use std::{collections::VecDeque, fmt::Display, thread};
 use anyhow::{Context, Result, anyhow};
 
 use super::{
+    border::Border,
     evidence, judges,
     membership::Move,
     operation,
@@ -19,6 +20,7 @@ use crate::{interrupt, wait};
 /// A run of a plan on real daemons. They end when it is dropped.
 pub struct Run<'a> {
     plan: &'a Plan,
+    border: Option<Border>,
     world: World,
     roster: Roster,
     /// Changes of the membership that have not succeeded yet, in their order.
@@ -31,9 +33,11 @@ pub struct Run<'a> {
 impl<'a> Run<'a> {
     /// Creates the hosts. If `is_verbose`, each step is printed when it is done.
     pub fn new(plan: &'a Plan, is_verbose: bool) -> Result<Self> {
+        let world = World::new(plan.site)?;
         Ok(Self {
             plan,
-            world: World::new(plan.site)?,
+            border: plan.has_border.then(|| Border::watch(&world.cluster)).transpose()?,
+            world,
             roster: Roster::default(),
             postponed: VecDeque::new(),
             journal: String::new(),
@@ -60,7 +64,8 @@ impl<'a> Run<'a> {
 
     fn steps(&mut self) -> Result<()> {
         self.world.form_swarm(self.plan.gossip_threshold)?;
-        for change in &self.plan.opening {
+        let restricted = self.border.as_ref().map(Border::creation);
+        for change in self.plan.opening.iter().chain(&restricted) {
             let step = Step::Change(change.clone());
             self.change(change).with_context(|| format!("before any fault, {step}"))?;
             self.note(&step, "");
@@ -70,6 +75,7 @@ impl<'a> Run<'a> {
             interrupt::check()?;
             let remark = self.step(step).with_context(|| step.to_string())?;
             self.note(step, &remark);
+            self.border.iter().try_for_each(Border::nothing_forbidden_has_arrived)?;
         }
         if let Some(backup) = backup {
             backup.restore(&mut self.world, &self.roster).context("the restore")?;
@@ -77,8 +83,10 @@ impl<'a> Run<'a> {
             self.step(&verdict).context("after the restore")?;
             self.note(&verdict, "after the restore");
         }
+        self.border.iter().try_for_each(|border| border.remove_service(&self.world))?;
         let outlasted = judges::doctor_finds_nothing(&self.world, &self.roster)?;
         self.note(&"doctor", &outlasted);
+        self.border.iter().try_for_each(Border::nothing_forbidden_has_arrived)?;
         judges::nothing_is_left(&self.world, &self.roster)
     }
 
@@ -123,6 +131,9 @@ impl<'a> Run<'a> {
                 judges::moves_end(&self.world)?;
                 judges::all_is_right(&self.world, roster)?;
                 judges::records_are_whole(&mut self.world)?;
+                self.border
+                    .iter()
+                    .try_for_each(|border| border.allowed_packets_arrive(&self.world, roster))?;
             }
         }
         Ok(String::new())

@@ -4,7 +4,11 @@ mod homes;
 mod vpn;
 mod wiring;
 
-use std::{fmt, str::FromStr};
+use std::{
+    fmt,
+    net::{Ipv4Addr, Ipv6Addr},
+    str::FromStr,
+};
 
 use anyhow::{Context, Result};
 
@@ -73,6 +77,12 @@ impl Site {
     /// Whether clients reach the routing mesh over this family.
     pub fn mesh_has(self, v4: bool) -> bool {
         self.has(v4) && self.overlays_have(v4)
+    }
+
+    /// The addresses with this last byte on the hosts' segment.
+    pub(crate) fn addrs(self, host: u8) -> (Ipv4Addr, Ipv6Addr) {
+        let v4 = if self == Self::Vpc { [10, 0, 10, host] } else { [10, 77, 0, host] };
+        (v4.into(), Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, host.into()))
     }
 
     fn name(self) -> &'static str {

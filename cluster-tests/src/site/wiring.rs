@@ -134,6 +134,17 @@ sysctl -qw net.netfilter.nf_conntrack_tcp_be_liberal=1",
         Ok(port)
     }
 
+    /// Lets the default routes of the hosts that are connected end at a client.
+    pub(crate) fn route_all_to(&self, client: &Namespace, port: &Port) -> Result<()> {
+        if let Some(router) = self.router() {
+            return router.route_by_default(Some(port.v4), port.v6);
+        }
+        let (v4, v6) = self.gateways();
+        client.address("eth0", self.site().has(true).then_some(v4), v6)?;
+        let homes = self.equipment.homes.lock();
+        homes.routers.iter().try_for_each(|router| router.shell(&format!("ip route add default via {v4}")))
+    }
+
     /// The router between hosts and clients, if the site has one. The hosts reach it at [`Self::gateways`].
     pub fn router(&self) -> Option<&Namespace> {
         self.equipment.router.as_ref()

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod attachable;
+mod borders;
 mod bridge;
 mod bridge_options;
 mod callers;

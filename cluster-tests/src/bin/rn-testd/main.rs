@@ -12,8 +12,10 @@
 //! * `rn-testd app` and [`rn-testd load`](load) are [other programs](app).
 //! * Environment: `FAIL=SECONDS` ends the process with code 3 after this time, `LISTEN_AFTER=SECONDS` delays listening,
 //!   `LINGER=SECONDS` replaces that second of silence, and with `SICK=FILE`, `/health` answers 500 once that file exists.
+//!   `CALL_AT_START` makes it a [caller] too.
 
 mod app;
+mod caller;
 mod connection;
 mod http;
 mod load;
@@ -40,6 +42,7 @@ fn main() -> Result<()> {
         Some("hold") => return load::hold(),
         _ => {}
     }
+    caller::start()?;
     let port: u16 = std::env::args().nth(1).map_or(Ok(80), |p| p.parse())?;
     if let Some(time) = seconds_in("FAIL") {
         std::thread::spawn(move || {

@@ -1,0 +1,14 @@
+//! Two seeds of `make borders`.
+
+use anyhow::Result;
+use cluster_tests::borders::{Plan, judge};
+
+#[test]
+fn generated_rules_hold_with_floating_addresses() -> Result<()> {
+    judge(&Plan::new(0), true).map(drop)
+}
+
+#[test]
+fn generated_rules_hold_behind_nat() -> Result<()> {
+    judge(&Plan::new(2), true).map(drop)
+}
