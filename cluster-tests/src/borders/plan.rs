@@ -27,8 +27,8 @@ pub const MEMBER_PORTS: [u16; 3] = [80, 81, 82];
 pub const NODE_PORT: u16 = 8001;
 
 const SERVICES: [&str; 3] = ["web", "api", "db"];
-/// Those between the first change of rules and the last.
-const FAULTS: usize = 3;
+/// So many follow each change of the rules.
+const FAULTS: usize = 2;
 /// The containers' bridges are in these.
 const PRIVATE: [IpNet; 2] = [
     IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(172, 16, 0, 0), 12)),
@@ -172,17 +172,15 @@ impl Generator {
         let administrator =
             self.dice.pick((0..members.len()).filter(|member| members[*member].has_net_admin));
         faults.extend(administrator.map(Round::FlushInContainer));
-        let second = self.changed(members, first);
-        let third = self.changed(members, &second);
-        let mut rounds = vec![Round::Rules(second)];
-        for _ in 0..FAULTS {
-            rounds.push(faults.swap_remove(self.dice.below(faults.len())));
+        let has_addresses = self.site == Site::Front;
+        faults.extend(has_addresses.then(|| Round::AddressesMoved(self.dice.below(HOSTS))));
+        let (mut rounds, mut policy) = (Vec::new(), first.clone());
+        for some in self.dice.sample(faults, usize::MAX).chunks(FAULTS) {
+            policy = self.changed(members, &policy);
+            rounds.push(Round::Rules(policy.clone()));
+            rounds.extend_from_slice(some);
         }
-        rounds.push(Round::Rules(third));
-        if self.site == Site::Front {
-            rounds.insert(self.dice.below(rounds.len()), Round::AddressesMoved(self.dice.below(HOSTS)));
-            rounds.push(Round::HolderKilled);
-        }
+        rounds.extend(has_addresses.then_some(Round::HolderKilled));
         rounds
     }
 
