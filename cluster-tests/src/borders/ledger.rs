@@ -37,11 +37,13 @@ impl Message {
         format!("{}, {}, should be {:?}", self.probe.describe(scene), self.occasion, self.verdicts)
     }
 
-    fn permits(&self, arrival: &Arrival) -> bool {
+    fn permits(&self, arrival: &Arrival, scene: &Scene) -> bool {
+        let is_of_node = |source| scene.nodes.iter().any(|node| node.seen_as.0.contains(&source));
         self.verdicts.iter().any(|verdict| match verdict {
             Verdict::Refused => false,
             Verdict::Passes => true,
             Verdict::PassesFrom(addr) => arrival.source.is_none_or(|source| source == *addr),
+            Verdict::Untranslated => !arrival.source.is_some_and(is_of_node),
         })
     }
 }
@@ -81,7 +83,7 @@ impl Ledger {
         let mut violations = Vec::new();
         for arrival in arrivals {
             let message = &messages[arrival.number];
-            if !message.permits(&arrival) && seen.insert(arrival.number) {
+            if !message.permits(&arrival, scene) && seen.insert(arrival.number) {
                 let source = arrival.source.map(|source| format!(" from {source}")).unwrap_or_default();
                 violations.push(format!("{}, but has arrived{source}", message.describe(scene)));
             }

@@ -13,6 +13,8 @@ pub enum Verdict {
     Refused,
     Passes,
     PassesFrom(IpAddr),
+    /// It leaves with any source but a node's.
+    Untranslated,
 }
 
 /// There are several where the manual leaves a choice, or while a change is under way.
@@ -32,6 +34,9 @@ pub fn verdicts(scene: &Scene, policies: &[&Policy], probe: &Probe) -> Verdicts 
                 verdicts.extend(way_in.iter().map(|enters| if *enters { way_out } else { Verdict::Refused }));
             }
         }
+    }
+    if scene.may_lack_tables && verdicts.iter().any(|verdict| matches!(verdict, Verdict::PassesFrom(_))) {
+        verdicts.insert(Verdict::Untranslated);
     }
     verdicts
 }

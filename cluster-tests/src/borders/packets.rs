@@ -129,12 +129,13 @@ pub struct OpenCalls {
     /// What is sent on them afterwards.
     messages: Vec<Message>,
     calls: Vec<Call>,
+    holders: Vec<[bool; 2]>,
 }
 
 impl OpenCalls {
     /// Opens some that the `next` policy leaves alone, and some that it does not.
     pub fn open(world: &World, next: &Policy, dice: &mut Dice) -> Result<Self> {
-        let mut kept = Self { messages: Vec::new(), calls: Vec::new() };
+        let mut kept = Self { messages: Vec::new(), calls: Vec::new(), holders: world.holders() };
         for caller in Caller::all(&world.scene) {
             let mut passing = Vec::from_iter(
                 caller.probes(&world.scene).into_iter().map(|probe| enter(world, probe, Demand::Now)),
@@ -171,6 +172,10 @@ impl OpenCalls {
                 call.say(message.number);
             }
             world.ledger.exchange(&self.messages, &mut self.calls, PATIENCE * wait::patience())?;
+            // A floating address follows a task with a port in host mode, and some connections end with a move.
+            if world.holders() != self.holders {
+                return Ok(());
+            }
             let broken = self
                 .messages
                 .iter()

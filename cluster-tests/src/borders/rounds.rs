@@ -28,10 +28,12 @@ pub fn run(world: &mut World, round: &Round, dice: &mut Dice) -> Result<()> {
         Round::FlushInContainer(member) => probe.target != Target::Peer(member),
         _ => true,
     };
+    world.scene.may_lack_tables = matches!(round, Round::Flush(_) | Round::DaemonKilled(_));
     let mut senders = start_senders(world, &[&world.policy], is_sent, dice);
     disturb(world, round)?;
     packets::compare_some(world, Demand::Eventually, is_sent)?;
     senders.stop()?;
+    world.scene.may_lack_tables = false;
     if matches!(round, Round::HolderKilled) {
         return Ok(());
     }

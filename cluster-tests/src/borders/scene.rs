@@ -17,6 +17,8 @@ pub struct Scene {
     pub answers: Vec<Vec<Answer>>,
     /// The outside's network namespace.
     pub outside: PathBuf,
+    /// A host's ruleset may have been flushed, and not be repaired yet.
+    pub may_lack_tables: bool,
 }
 
 pub struct Node {

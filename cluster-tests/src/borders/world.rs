@@ -22,7 +22,7 @@ use super::{
     scene::{Addresses, Container, Node, Scene},
     upstream::Upstream,
 };
-use crate::{Client, Cluster, Host, bench::task::Task, host, lan, wait};
+use crate::{Client, Cluster, Host, bench::task::Task, front, host, lan, wait};
 
 const WITHOUT_EBPF: [&str; 3] =
     ["--virtual-addresses=nftables", "--mesh-fast-path=false", "--count-connections=false"];
@@ -53,6 +53,7 @@ impl World {
             containers: plan.members.iter().map(|_| Container::default()).collect(),
             answers: vec![Vec::new(); plan.members.len()],
             outside: cluster.client.path(),
+            may_lack_tables: false,
         };
         Ok(Self {
             scene,
@@ -224,6 +225,15 @@ impl World {
             wait::LONG.as_secs() * u64::from(wait::patience())
         ))
         .map(drop)
+    }
+
+    /// For each host, whether it has the floating addresses.
+    pub fn holders(&self) -> Vec<[bool; 2]> {
+        self.cluster
+            .hosts
+            .iter()
+            .map(|host| [front::V4, front::V6].map(|addr| front::has(host, addr)))
+            .collect()
     }
 
     pub fn containers_are_the_same(&self) -> Result<()> {
