@@ -11,7 +11,10 @@ use gossip::{Gossip, PeerView};
 use manager::store::State;
 use network::{assigned::Assigned, services::ServiceTable};
 use parking_lot::Mutex;
-use proto::model::{NetworkId, NodeId, NodeState, Task, TaskId, TaskState};
+use proto::model::{
+    NetworkId, NodeId, NodeState, Task, TaskId, TaskState,
+    policy::{ALLOW_TO_LABEL, SwarmPolicy},
+};
 use tokio::sync::watch;
 
 use crate::{invariants::Broken, trace::Trace};
@@ -98,11 +101,25 @@ fn addrs(task: &Task, network: &NetworkId, is_ingress: bool) -> Option<Vec<IpAdd
     Some(attachment.addrs.iter().map(|a| a.addr).collect())
 }
 
+fn has_current_rules(state: &State, assigned: &Assigned) -> Result<(), Broken> {
+    if state.cluster.as_ref().is_some_and(|cluster| SwarmPolicy::of(cluster) != assigned.policy) {
+        return Err(format!("a node has outdated rules (invariant 34): {:?}", assigned.policy));
+    }
+    for (id, known) in assigned.services.iter() {
+        let rule = known.labels.get(ALLOW_TO_LABEL);
+        if state.services.get(id).is_some_and(|service| service.spec.labels.get(ALLOW_TO_LABEL) != rule) {
+            return Err(format!("a node has outdated rules (invariant 34): {} has {rule:?}", known.name));
+        }
+    }
+    Ok(())
+}
+
 /// Invariant 11, for one node at rest: the backends and `tasks.<name>` of every service on its networks are the running tasks.
 ///
 /// # Errors
 /// The first difference.
 pub fn at_rest(state: &State, me: &NodeId, assigned: &Assigned, view: &PeerView) -> Result<(), Broken> {
+    has_current_rules(state, assigned)?;
     let table = ServiceTable::compute(assigned, view, me);
     let is_ready = |id: &NodeId| state.nodes.get(id).is_some_and(|n| n.status.state == NodeState::Ready);
     let runs =

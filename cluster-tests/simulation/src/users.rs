@@ -9,7 +9,7 @@ use proto::{
     error::{ApiError, Kind},
     model::{
         ContainerId, EndpointSettings, FOLLOW_VOLUMES, FailureAction, NetworkSpec, ServiceMode, UpdateConfig,
-        UpdateOrder, WIREGUARD_LABEL,
+        UpdateOrder, WIREGUARD_LABEL, policy,
     },
     pb::{self, control_client::ControlClient, service_mode::Mode},
 };
@@ -104,6 +104,8 @@ pub enum SwarmChange {
     RotateUnlockKey,
     RotateRoot,
     Wireguard(bool),
+    /// The default for the clients of published ports.
+    PublishFrom(&'static str),
 }
 
 /// Something that changes where and how a service's tasks are replaced.
@@ -152,6 +154,8 @@ pub enum Change {
     Mistyped(FailureAction),
     /// The secrets.
     Secrets(Vec<String>),
+    /// Where its tasks may go.
+    Destinations,
 }
 
 /// A request that was acknowledged.
@@ -418,6 +422,10 @@ async fn carry_out(
                     );
                 }
                 (Change::Secrets(secrets), Some(container)) => container.secrets = references(secrets),
+                (Change::Destinations, _) => {
+                    spec.labels
+                        .insert(policy::ALLOW_TO_LABEL.into(), format!("host{number}.example.com:443"));
+                }
                 (_, None) => {}
             }
             let version_read = version(known.meta.as_ref());
@@ -505,6 +513,10 @@ async fn carry_out(
                 SwarmChange::RotateRoot => {
                     request.rotate_root = Some(Default::default());
                     "rotations of the root CA"
+                }
+                SwarmChange::PublishFrom(clients) => {
+                    spec.labels.insert(policy::PUBLISH_FROM_LABEL.into(), clients.into());
+                    "changes of the default for clients"
                 }
                 SwarmChange::Wireguard(is_on) => {
                     spec.labels.insert(WIREGUARD_LABEL.into(), is_on.to_string());

@@ -36,6 +36,7 @@ mod plugins;
 mod publishing;
 mod reach;
 mod resolver;
+mod rules;
 mod sctp;
 mod service_names;
 mod settings;

@@ -13,7 +13,16 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{
-    Cluster, Host, bench::packages::unpacked, front, host::binary, image, lan::run, repository, wait,
+    Cluster, Host,
+    bench::{packages::unpacked, running::Running},
+    borders::{outside, upstream::Upstream},
+    front,
+    host::binary,
+    image,
+    lan::run,
+    repository,
+    site::Site,
+    wait,
 };
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
@@ -216,6 +225,18 @@ fn guide_to_any_node_runs_as_written() -> Result<()> {
         host.rnctl(&["tag", "nginx", "busybox"])?;
     }
     reader.follow(&page("docs/guides/any-node.md")?)
+}
+
+#[test]
+fn guide_to_locking_down_runs_as_written() -> Result<()> {
+    let mut cluster = Cluster::at(Site::default(), 2, Host::new)?;
+    outside::set_up(&cluster)?;
+    let _upstream = Upstream::start(&mut cluster)?;
+    let _server = Running::web(&cluster.client.path(), (outside::address(10, true), 8000).into())?;
+    cluster.hosts.iter_mut().try_for_each(Host::start)?;
+    cluster.form(1)?;
+    Reader::new(cluster)?
+        .follow(&page("docs/guides/locking-down.md")?.replace("pay.example.com", "one.example"))
 }
 
 #[test]

@@ -156,7 +156,20 @@ describe("the page", () => {
       flow("proxy", "shop_web", 9),
     );
     Object.assign(daemon.state.tasks[0].Status, { State: "failed", Err: "task: non-zero exit (3)" });
+    daemon.state["rn/flows"].Crossings.push({
+      From: { Kind: "service", Name: "shop_web" },
+      To: { Kind: "outside", Name: "" },
+      Remote: "pay.example.com",
+      Addresses: ["203.0.113.10"],
+      Protocol: "tcp",
+      Port: 443,
+      Verdict: "refused",
+      Count: 3,
+      LastSeen: new Date().toISOString(),
+      Help: "allow it with: rnctl service update --allow-to-add pay.example.com:443 shop_web",
+    });
     await go(page, "map");
+    await see(page, "tr", /shop_web.*pay\.example\.com.*443\/tcp.*refused.*--allow-to-add/);
     await see(page, ".edge .ports", ":5432");
     await see(page, ".group", "shop");
     await go(page, "events");

@@ -72,3 +72,14 @@ fn image_of_a_container_keeps_its_form() {
     let definition = pb::ContainerDefinition { image_id: "i".into(), ..Default::default() };
     assert_eq!(definition.encode_to_vec(), b"\x8a\x01\x01i");
 }
+
+#[test]
+fn policy_of_the_swarm_keeps_its_form() {
+    let bytes = b"\xa2\x01\x18\x0a\x0a10.0.0.0/8\x12\x0a192.0.2.80";
+    let policy = proto::model::policy::SwarmPolicy {
+        default_clients: Some("10.0.0.0/8".parse().unwrap()),
+        egress_addrs: ["192.0.2.80".parse().unwrap()].into(),
+    };
+    let message = super::assignments::to_message(&Assigned { policy, ..Assigned::default() });
+    assert_eq!(pb::AssignmentsMessage::decode(&bytes[..]).unwrap().policy, message.policy);
+}

@@ -334,6 +334,17 @@ mod tests {
     }
 
     #[test]
+    fn changed_services_are_stored_at_once_if_any_has_rules() {
+        let mut w = network::fixture::World::new();
+        w.service("web", &["10.0.1.2"], 0, &[]);
+        let plain = w.assigned.clone();
+        w.service("db", &["10.0.1.3"], 0, &[]);
+        assert_eq!(Urgency::between(&plain, &w.assigned), Urgency::Soon);
+        w.service_mut("db").endpoint.callers = Some(Vec::new());
+        assert_eq!(Urgency::between(&plain, &w.assigned), Urgency::AtOnce);
+    }
+
+    #[test]
     fn a_damaged_file_is_as_good_as_none() {
         let root = tempfile::tempdir().unwrap();
         let dir = WorkerDir::open(root.path()).unwrap();

@@ -81,7 +81,8 @@ impl World {
             self.hosts[n].send(Command::Backup);
         }
         if self.climate == FaultLevel::Rough && dice.random_bool(0.06) {
-            let change = match dice.random_range(0..8) {
+            let change = match dice.random_range(0..10) {
+                8.. => SwarmChange::PublishFrom(["any", "none", "10.0.0.0/8"][dice.random_range(0..3)]),
                 0..3 => SwarmChange::Autolock(dice.random_bool(0.7)),
                 3 => SwarmChange::RotateUnlockKey,
                 4 => SwarmChange::RotateRoot,
@@ -192,6 +193,7 @@ impl World {
                             [rng.random_range(0..3)],
                     ),
                     0 => Change::Image,
+                    2 if number % 2 == 0 => Change::Destinations,
                     1 => Change::Secrets(some(rng, &named.secrets)),
                     _ => Change::Replicas(rng.random_range(0..6)),
                 };

@@ -4,6 +4,7 @@
 //! * [`swarm`]: a swarm goes from a released version to this build and back, under traffic. Like [`freeze`] it needs the
 //!   released programs, so only `make test-upgrade` runs it.
 
+mod border;
 mod freeze;
 mod frozen;
 mod release;

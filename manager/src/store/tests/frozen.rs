@@ -532,3 +532,17 @@ fn frozen_outdated_copies_are_read() {
     let reply = pb::OutdatedCopiesReply { node_ids: vec!["node1".into()] };
     assert_eq!(Message::decode(&*frozen("outdated_copies_reply", &reply.encode_to_vec())), Ok(reply));
 }
+
+#[test]
+fn frozen_rules_of_the_border_are_read() {
+    let mut port = crate::store::fixtures::port(5432, proto::model::PublishMode::Ingress);
+    port.from = Some("203.0.113.0/24,2001:db8::/32".parse().unwrap());
+    let mut db = crate::store::fixtures::service(1, &[], Vec::new());
+    db.spec.endpoint.ports = vec![port];
+    db.spec.endpoint.callers =
+        Some(["api:5432", "label=tier:53/udp"].map(|rule| rule.parse().unwrap()).into());
+    let commands = vec![Command::CreateService(Box::new(db))];
+    let proposal = Proposal { commands, at: Timestamp(1_700_000_000_000), rules: 0 };
+    let bytes = pb::Proposal::from(proposal.clone()).encode_to_vec();
+    assert_eq!(decode_proposal(&frozen("create_service_with_rules", &bytes)), Ok(proposal));
+}

@@ -101,6 +101,26 @@ fn features_of_a_higher_level_are_refused() {
 }
 
 #[test]
+fn rules_of_the_border_are_refused_below_their_level() {
+    let edits: [fn(&mut proto::model::ServiceSpec); 4] = [
+        |spec| _ = spec.labels.insert("rn.allow-to".into(), "none".into()),
+        |spec| _ = spec.labels.insert("rn.policy".into(), "audit".into()),
+        |spec| spec.endpoint.callers = Some(vec!["api:80".parse().unwrap()]),
+        |spec| {
+            let port = crate::store::fixtures::port(80, proto::model::PublishMode::Host);
+            spec.endpoint.ports = vec![proto::model::PortConfig { from: Some(Default::default()), ..port }];
+        },
+    ];
+    for edit in edits {
+        let mut web = service(1, &[], Vec::new());
+        edit(&mut web.spec);
+        let command = Command::CreateService(Box::new(web));
+        assert!(level::fit(Level(6), command.clone()).is_err(), "{command:?}");
+        assert_eq!(level::fit(Level::BORDER, command.clone()), Ok(command));
+    }
+}
+
+#[test]
 fn update_failures_and_manual_changes_are_left_out_below_their_level() {
     let failure = proto::model::UpdateFailure {
         task: id("task", 1),

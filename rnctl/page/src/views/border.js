@@ -1,6 +1,5 @@
 // Connections to the outside, and what rules have refused or audited.
 
-/** @import { Content } from "../dom.js" */
 import { h } from "../dom.js";
 import { ago } from "../format.js";
 import { endName } from "../graph.js";
@@ -21,7 +20,7 @@ function rank(seen) {
   return seen.Verdict === "allowed" ? 1 : 0;
 }
 
-/** @type {(crossings: Crossing[]) => Content} */
+/** @type {(crossings: Crossing[]) => Element | false} */
 export function border(crossings) {
   const rows = crossings.toSorted((a, b) => rank(a) - rank(b) || b.Count - a.Count);
   return (

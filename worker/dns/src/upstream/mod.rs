@@ -5,6 +5,7 @@ use std::{
     collections::HashMap,
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    os::fd::AsFd,
     path::PathBuf,
     sync::Arc,
     time::{Duration, Instant},
@@ -94,11 +95,13 @@ impl Inside {
         Self { netns, enter: Arc::new(enter) }
     }
 
-    /// Opens a socket there.
-    fn open<T: Send>(&self, open: impl Fn() -> io::Result<T> + Send + Sync) -> io::Result<T> {
+    /// Opens a socket there. Its packets are not the program's, so no rule has to be suggested for them.
+    fn open<T: AsFd + Send>(&self, open: impl Fn() -> io::Result<T> + Send + Sync) -> io::Result<T> {
         let mut opened = None;
         (self.enter)(&mut || opened = Some(open()))?;
-        opened.unwrap_or_else(|| Err(io::Error::other("the namespace was not entered")))
+        let socket = opened.ok_or_else(|| io::Error::other("the namespace was not entered"))??;
+        network::flows::leave_uncounted(&socket);
+        Ok(socket)
     }
 }
 

@@ -73,3 +73,31 @@ impl Store {
         let _ = fs::remove_dir(&self.dir);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+    use crate::egress::Holder;
+
+    /// Running containers depend on this form, so it never changes.
+    const FROZEN: &str = r#"{"attachments":[{"bridge":"rn0","port":"rnb1","addr":"172.17.0.2","neighbours":["172.17.0.0/16"]}],
+        "destinations":"*.example.com:443,10.0.0.0/8","exits":{"192.0.2.80":{"Node":{"mark":7}},"2001:db8::80":"Here"}}"#;
+
+    #[test]
+    fn frozen_files_are_read_without_a_line_that_was_cut_off() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, id) = (Store { dir: dir.path().into() }, "web".parse().unwrap());
+        durable::save(&store.path(&id, RULES), FROZEN.as_bytes(), durable::PRIVATE).unwrap();
+        fs::write(store.path(&id, ANSWERS), "203.0.113.1 a.example.com\n203.0.113.2 b.exam").unwrap();
+        let (rules, answers) = &store.load()[&id];
+        assert_eq!(Vec::from_iter(rules.addrs()), [IpAddr::from([172, 17, 0, 2])]);
+        assert!(rules.destinations.as_ref().unwrap().allows_name("a.example.com"));
+        assert_eq!(
+            Vec::from_iter(rules.exits.values()),
+            [&Some(Holder::Node { mark: 7 }), &Some(Holder::Here)]
+        );
+        assert_eq!(answers.in_order(), [([203, 0, 113, 1].into(), "a.example.com")]);
+    }
+}

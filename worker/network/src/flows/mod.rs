@@ -13,6 +13,7 @@ mod directory;
 mod drops;
 mod history;
 mod reason;
+mod uncounted;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,14 +29,14 @@ pub(crate) use collector::Collector;
 pub use crossings::{Crossing, MAX_CROSSINGS, Remote, Tally, Transport, Verdict};
 use ebpf::mesh::MeshPrograms;
 pub use ebpf::{
-    connections::{ConnectionCounter, ListenerReports, UNCOUNTED_PRIORITY},
+    connections::{ConnectionCounter, ListenerReports},
     sockets::Cookie,
 };
 use lru::LruCache;
 use proto::model::{Port, Timestamp, Workload};
 pub use reason::DropReason;
 
-pub use crate::plan::rulesets::records::UNCOUNTED_HOP_LIMIT;
+pub use self::uncounted::leave_uncounted;
 
 use crossings::Crossings;
 use drops::Drops;

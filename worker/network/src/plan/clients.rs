@@ -3,13 +3,14 @@
 //! It looks at every packet from a client, before its translation. So a client that is no longer allowed loses its connections at
 //! once, and ports that the daemon relays are covered too.
 
-use kernel::{IpFamily, Ruleset};
+use kernel::{IpFamily, Ruleset, Table};
 use proto::model::policy::{PolicyMode, Ports};
 
 use super::{
     Layer,
     classifier::{Classifier, Entry, Fields, INCOMING},
     elements::Elements,
+    names::fnv1a,
     rulesets::records,
 };
 use crate::{
@@ -19,6 +20,22 @@ use crate::{
 
 /// A container of this machine counts as the address that it calls, as it would count as its node on any other node.
 const CALLED: Fields = Fields { own: "daddr", peer: "daddr" };
+
+/// The name of the base chain goes on with a hash of the sets that the rules need.
+const CHAIN: &str = "prerouting_clients_";
+const SETS_AT_ALL: [&str; 3] = ["restricted", "client", "audited"];
+
+/// Whether a table in the kernel has the sets for the same rules as this ruleset, whichever release has written it.
+pub(super) fn has_same_sets(seen: &Table, ruleset: &Ruleset) -> bool {
+    match seen.chains.iter().find(|chain| chain.starts_with(CHAIN)) {
+        Some(chain) => ruleset.body.contains(chain),
+        None => !ruleset.body.contains(CHAIN),
+    }
+}
+
+pub(super) fn is_own_set(set: &str) -> bool {
+    SETS_AT_ALL.iter().any(|name| set.starts_with(name))
+}
 
 /// The rules for some ports.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -80,7 +97,7 @@ impl ClientFilter {
             return Self::default();
         }
         let mut at_one = Scope::new(["restricted_at", "client_at", "audited_at"]);
-        let mut at_all = Scope::new(["restricted", "client", "audited"]);
+        let mut at_all = Scope::new(SETS_AT_ALL);
         let mut elements = Elements::new();
         for port in ports {
             let is_at_one = port.addr.is_some_and(|addr| !addr.is_unspecified());
@@ -88,6 +105,7 @@ impl ClientFilter {
             scope.add(port, &mut elements);
         }
         let is_own = super::rulesets::from_own_bridge();
+        let shapes = fnv1a(&Vec::from_iter(elements.keys().map(String::as_str))) as u32;
         let text = [
             records::text(records::ATTEMPTS),
             format!(
@@ -100,7 +118,9 @@ impl ClientFilter {
             at_one.chain("clients_at", "", &is_own),
             at_all.chain("clients", "  fib daddr type != { local, broadcast, multicast } accept\n", &is_own),
             // After conntrack and the handover of floating addresses, and before any translation.
-            " chain prerouting_clients {\n  type filter hook prerouting priority -155\n  ct direction reply accept\n".to_owned(),
+            format!(
+                " chain {CHAIN}{shapes:08x} {{\n  type filter hook prerouting priority -155\n  ct direction reply accept\n"
+            ),
             at_one.restricted.rules(INCOMING, "goto clients_at"),
             at_all.restricted.rules(INCOMING, "goto clients"),
             " }\n".to_owned(),

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kernel::{Element, ElementChange, Family, Ns, Observed, Ruleset, Step, Table};
 
 use super::{
-    Plan, TableKey, Unit, UnitKey,
+    Plan, TableKey, Unit, UnitKey, clients,
     elements::{self, Elements},
     overlay, rulesets,
 };
@@ -58,6 +58,10 @@ fn seen<'a>(observed: &'a Observed, ns: &Ns, family: Family, table: &str) -> Opt
 
 /// Moves the deletions of a change to the `kept` elements. Of all those, only what is in the way of a new one is deleted.
 fn defer_removals(change: &mut ElementChange, kept: &mut BTreeSet<Element>) {
+    // Gossip has no say in who may connect.
+    if clients::is_own_set(&change.set) {
+        return;
+    }
     kept.extend(change.del.drain(..));
     change.add.retain(|element| !kept.remove(element));
     if change.add.is_empty() {
@@ -93,9 +97,10 @@ fn keep_earlier_rules(unit: &mut Unit, observed: &Observed) {
         let Step::ApplyRuleset { ns, ruleset } = step else { return true };
         let Some(seen) = seen(observed, ns, ruleset.family, &ruleset.table) else { return true };
         let has_backends = if is_mesh {
-            // Rules also change with the first and the last port that needs ranges, which a user is waiting for.
+            // Rules also change with the ports' ranges and clients, which a user is waiting for.
             let ranges = rulesets::range_chain(true, 1);
             seen.chains.contains(&ranges) == ruleset.body.contains(&ranges)
+                && clients::has_same_sets(seen, ruleset)
         } else {
             rulesets::has_virtual_addresses(ruleset)
         };

@@ -11,11 +11,8 @@ use std::{
 use concurrency::blocking;
 use dns::stub::{self, Found};
 use kernel::{Ns, cgroup_socket, listeners::Listeners, netns};
-use network::{
-    flows::{UNCOUNTED_HOP_LIMIT, UNCOUNTED_PRIORITY},
-    services::ServiceTable,
-};
-use nix::sys::socket::{AddressFamily, SockType, setsockopt, sockopt};
+use network::{flows::leave_uncounted, services::ServiceTable};
+use nix::sys::socket::{AddressFamily, SockType};
 use proto::{
     error::ApiError,
     model::{ContainerView, Protocol, WorkloadId},
@@ -118,13 +115,7 @@ impl Engine {
                 .filter(|group| group.is_dir());
             let socket =
                 netns::in_ns(&namespace(container), || cgroup_socket::open(group.as_deref(), family, kind))??;
-            // Without the right to set it, the connection merely counts as one of the container's.
-            let _ = setsockopt(&socket, sockopt::Priority, &UNCOUNTED_PRIORITY);
-            let _ = if family == AddressFamily::Inet {
-                setsockopt(&socket, sockopt::Ipv4Ttl, &UNCOUNTED_HOP_LIMIT)
-            } else {
-                setsockopt(&socket, sockopt::Ipv6Ttl, &UNCOUNTED_HOP_LIMIT)
-            };
+            leave_uncounted(&socket);
             Ok(socket)
         })
     }

@@ -5,8 +5,8 @@ pub const OUTGOING: &str = "outgoing";
 /// What a rule of the border has refused, or has let pass for an audit.
 pub const ATTEMPTS: &str = "attempts";
 
-/// Packets of `trace` and `doctor` have this hop limit, since they are not the program's. A socket's priority does not pass a veth.
-pub const UNCOUNTED_HOP_LIMIT: libc::c_int = 222;
+/// Packets that the daemon sends from a container's namespace have this hop limit. A socket's priority does not pass a veth.
+pub(crate) const UNCOUNTED_HOP_LIMIT: libc::c_int = 222;
 
 /// The names of the two sets, for IPv4 and IPv6.
 pub fn sets(name: &str) -> [String; 2] {

@@ -77,6 +77,16 @@ fn edit(w: &mut World, (kind, n): (u8, u8)) {
             w.local.sandboxes.retain(|_, sandbox| sandbox.gateway_host.is_some_and(|own| own % 2 == host % 2))
         }
         13 => _ = w.service_mut(service).labels.insert(proto::model::PREFER_LABEL.into(), "nearest".into()),
+        14 => {
+            let clients =
+                ["none", "10.1.0.0/16", "10.2.0.1,fd00::/8", ""][usize::from(n / 2 % 4)].parse().ok();
+            w.service_mut(service).ports.iter_mut().for_each(|port| port.from.clone_from(&clients));
+        }
+        15 => w.local.default_clients = (n % 3 == 0).then(|| "10.3.0.0/24".parse().unwrap()),
+        16 => {
+            w.service_mut(service).endpoint.callers =
+                Some(vec![format!("web:{}", 80 + n % 3).parse().unwrap()])
+        }
         _ => w.service_mut(service).ports.iter_mut().for_each(|port| port.mesh.client_affinity = n % 5 == 0),
     }
 }
@@ -90,7 +100,7 @@ fn first_world() -> World {
 }
 
 fn any_edits() -> impl Strategy<Value = Vec<Vec<(u8, u8)>>> {
-    proptest::collection::vec(proptest::collection::vec((0u8..15, any::<u8>()), 1..4), 1..10)
+    proptest::collection::vec(proptest::collection::vec((0u8..18, any::<u8>()), 1..4), 1..10)
 }
 
 fn assert_converged(follower: &Follower, w: &World) {

@@ -1,0 +1,177 @@
+//! What rn says about the rules of a border, and their limits. `borders` judges the packets.
+
+use std::net::SocketAddr;
+
+use anyhow::{Result, ensure};
+use cluster_tests::{
+    Cluster, Host,
+    bench::running::Running,
+    borders::{outside, upstream::Upstream},
+    image::IMAGE,
+    probe,
+    site::Site,
+    wait,
+};
+
+/// A swarm with an overlay `app`, and servers outside at the ports 443 and 8000.
+struct Scene {
+    _servers: [Running; 2],
+    upstream: Upstream,
+    cluster: Cluster,
+}
+
+impl Scene {
+    fn new(hosts: usize) -> Result<Self> {
+        let mut cluster = Cluster::at(Site::default(), hosts, Host::new)?;
+        outside::set_up(&cluster)?;
+        let upstream = Upstream::start(&mut cluster)?;
+        cluster.hosts.iter_mut().try_for_each(Host::start)?;
+        cluster.form(1)?;
+        cluster.import()?;
+        let serve = |port| Running::web(&cluster.client.path(), (outside::address(10, true), port).into());
+        let scene = Self { _servers: [serve(443)?, serve(8000)?], upstream, cluster };
+        scene.rnctl("network create -d overlay --attachable app")?;
+        Ok(scene)
+    }
+
+    fn rnctl(&self, line: &str) -> Result<String> {
+        self.cluster.manager().rnctl(&words(line))
+    }
+
+    fn change(&self, line: &str) -> Result<()> {
+        self.rnctl(line)?;
+        self.rnctl("wait --converged --timeout 120s").map(drop)
+    }
+
+    fn create(&self, flags: &str) -> Result<()> {
+        self.cluster.service(&words(&format!("--network app --name {flags}")))?;
+        self.rnctl("wait --converged --timeout 120s").map(drop)
+    }
+
+    fn get(&self, service: &str, target: &str) -> Result<String> {
+        self.rnctl(&format!("service exec {service} rn-testd get {target}"))
+    }
+
+    /// Waits until the command prints all of these, whatever its exit code and the width of its columns.
+    fn shows(&self, line: &str, expected: &[&str]) -> Result<String> {
+        wait::until(line, wait::SHORT, || {
+            let output = self.cluster.manager().try_rnctl(&words(line))?;
+            let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+            let squeezed = words(&text).join(" ");
+            for part in expected {
+                ensure!(squeezed.contains(part), "no {part:?} in:\n{text}");
+            }
+            Ok(text)
+        })
+    }
+}
+
+fn words(line: &str) -> Vec<&str> {
+    line.split_whitespace().collect()
+}
+
+#[test]
+fn audit_counts_what_enforcement_then_refuses() -> Result<()> {
+    let scene = Scene::new(2)?;
+    scene.create("web --constraint node.role==worker --policy audit --allow-to one.example:443")?;
+    scene.create("db --policy audit --isolate --publish published=8080,target=80,from=192.0.2.0/24")?;
+    let published = scene.cluster.hosts[1].first_at(8080);
+    let client = scene.cluster.client_addr(published.ip());
+    let calls = || {
+        let from_outside = probe::get_from(&scene.cluster.client.path(), published, "/");
+        [scene.get("web", "wild.example:8000"), scene.get("web", "db:80"), from_outside]
+            .map(|call| call.is_ok())
+    };
+    scene.get("web", "one.example:443")?;
+    ensure!(calls() == [true; 3]);
+    scene.shows(
+        "flows",
+        &[
+            "web one.example 443/tcp allowed 1",
+            "web wild.example 8000/tcp audited 1",
+            "web db 80/tcp audited 1",
+            &format!("{client} db 8080/tcp audited 1"),
+            "rnctl service update --allow-to-add wild.example:8000 web",
+        ],
+    )?;
+    scene.shows("doctor", &["refused-by-rule", "only audited"])?;
+    scene.shows("policy suggest web", &[r#"rn.allow-to: "one.example:443,wild.example:8000""#])?;
+    scene.shows("policy suggest db", &[r#"rn.allow-from: "web:80""#, &format!("would refuse: {client}")])?;
+    scene.shows(
+        "service update --dry-run --policy enforce web",
+        &["refuse its connections to wild.example"],
+    )?;
+    scene.shows(
+        "service update --dry-run --policy enforce db",
+        &["from web:80", &format!("client {client}")],
+    )?;
+
+    let tasks = scene.rnctl("service ps -q web db")?;
+    scene.rnctl("service update -d --policy enforce web")?;
+    scene.change("service update -d --policy enforce db")?;
+    scene.upstream.take_questions();
+    ensure!(calls() == [false; 3]);
+    ensure!(scene.upstream.take_questions().is_empty());
+    scene.get("web", "one.example:443")?;
+    ensure!(scene.get("web", "one.example:8000").is_err());
+    scene.shows("flows", &["web one.example 8000/tcp refused", "web wild.example not-allowed"])?;
+    scene.shows("trace db one.example:8000", &["✓ connection"])?;
+    scene.shows(&format!("trace web {}", scene.cluster.hosts[0].first_at(8080)), &["✗ policy"])?;
+
+    let advice =
+        scene.shows("doctor", &["--allow-to-add one.example:8000 web", "--allow-from-add web:80 db"])?;
+    for command in advice.lines().filter_map(|line| line.split_once("rnctl service update ")) {
+        scene.change(&format!("service update -d {}", command.1))?;
+    }
+    scene.get("web", "one.example:8000")?;
+    scene.get("web", "db:80")?;
+    ensure!(scene.rnctl("service ps -q web db")? == tasks);
+    Ok(())
+}
+
+#[test]
+fn name_with_ever_new_addresses_reaches_the_limit_and_spares_other_names() -> Result<()> {
+    let scene = Scene::new(1)?;
+    scene.create("web --allow-to cdn.example:443 --allow-to one.example:443")?;
+    scene.get("web", "one.example:443")?;
+    let host = scene.cluster.manager();
+    let pid = host.rnctl(&["inspect", "-f", "{{.State.Pid}}", &scene.cluster.container(host, "web")?])?;
+    let query = b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x03cdn\x07example\0\0\x01\0\x01";
+    let answers =
+        cluster_tests::lan::enter(format!("/proc/{pid}/ns/net").as_ref(), || -> Result<Vec<_>> {
+            let socket = probe::udp_from(0, "127.0.0.11:53".parse()?)?;
+            let ask = |_| {
+                let mut reply = [0; 512];
+                socket.send(query)?;
+                let length = socket.recv(&mut reply)?;
+                Ok(SocketAddr::from((<[u8; 4]>::try_from(&reply[length - 4..length])?, 443)))
+            };
+            (0..4200).map(ask).collect()
+        })??;
+    scene.shows("doctor", &["too-many-addresses", "cdn.example"])?;
+    ensure!(scene.get("web", &answers[0].to_string()).is_err());
+    for kept in [answers[1000], answers[4199], (outside::address(10, true), 443).into()] {
+        scene.get("web", &kept.to_string())?;
+    }
+    Ok(())
+}
+
+#[test]
+fn rules_that_cannot_hold_are_refused_by_name() -> Result<()> {
+    let scene = Scene::new(1)?;
+    scene.rnctl(&format!("run -d --name free {IMAGE} rn-testd"))?;
+    for (flags, cause) in [
+        ("service create -d --name a --network host --allow-to none", "host"),
+        ("service create -d --name a --container-label rn.allow-to=none", "rn.allow-to"),
+        ("service create -d --name a --egress-address 192.0.2.80", "192.0.2.80"),
+        ("run -d --network host --allow-to none", "host"),
+        ("run -d --network container:free --allow-to none", "free"),
+        ("run -d --label rn.allow-to=10.0.0.1/8", "10.0.0.0/8"),
+    ] {
+        let (_, error) = scene.cluster.manager().rnctl_fails(&words(&format!("{flags} {IMAGE}")))?;
+        ensure!(error.contains(cause), "{flags}: {error}");
+    }
+    ensure!(scene.rnctl("service ls -q")?.is_empty());
+    ensure!(scene.rnctl("ps -aq")?.lines().count() == 1);
+    Ok(())
+}
