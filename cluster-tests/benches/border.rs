@@ -118,6 +118,9 @@ impl Swarm {
         for place in [&way_out.from, &asker] {
             let is_restricted = place.enter(|| Ok(TcpStream::connect(other).is_err()))?;
             ensure!(is_restricted == (rules > 0), "with {rules} rules, {other} is refused: {is_restricted}");
+            if !is_restricted {
+                way_out.server.accept()?;
+            }
         }
         Ok(Self { way_out, way_in, asker, questions: Cell::new(0), _upstream: upstream, _cluster: cluster })
     }
