@@ -140,7 +140,7 @@ impl OpenCalls {
             let mut passing = Vec::from_iter(
                 caller.probes(&world.scene).into_iter().map(|probe| enter(world, probe, Demand::Now)),
             );
-            passing.retain(Message::must_pass);
+            passing.retain(|message| message.must_pass() && !message.probe.may_take_shortcut(&world.scene));
             let is_left_alone = |message: &Message| {
                 model::verdicts(&world.scene, &[&world.policy, next], &message.probe).len() == 1
             };

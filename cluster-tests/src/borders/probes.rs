@@ -170,6 +170,19 @@ impl Probe {
         self.source.is_some() && self.caller != Caller::Outside
     }
 
+    /// With eBPF, a connection to the published port of a container on the caller's own bridge goes straight to that container.
+    /// Once it is open, it does not cross the border.
+    pub fn may_take_shortcut(&self, scene: &Scene) -> bool {
+        let (Caller::Member(caller), Target::Published { owner, .. }) = (self.caller, self.target) else {
+            return false;
+        };
+        let (caller, owner) = (&scene.members[caller], &scene.members[owner]);
+        let shares_bridge = caller.network != Network::Overlay
+            && caller.network == owner.network
+            && caller.host == owner.host;
+        shares_bridge && self.protocol == Protocol::Tcp
+    }
+
     pub fn describe(&self, scene: &Scene) -> String {
         let member = |at: usize| format!("{} on host{}", scene.members[at].name, scene.members[at].host + 1);
         let caller = match self.caller {

@@ -9,6 +9,6 @@ fn generated_rules_hold_with_floating_addresses() -> Result<()> {
 }
 
 #[test]
-fn generated_rules_hold_behind_nat() -> Result<()> {
-    judge(&Plan::new(2), true).map(drop)
+fn generated_rules_hold_without_ebpf() -> Result<()> {
+    judge(&Plan::new(1), true).map(drop)
 }
