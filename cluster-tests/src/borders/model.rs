@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use super::{
     probes::{Caller, Entry, Probe, Target},
     rules::{AllowFrom, AllowTo, Clients, Destination, Policy, Ports, Rules},
-    scene::Scene,
+    scene::{Answer, Scene},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,12 +26,11 @@ pub fn verdicts(scene: &Scene, policies: &[&Policy], probe: &Probe) -> Verdicts 
     for of_caller in policies {
         for of_target in policies {
             for default in policies.iter().map(|policy| policy.publish_from.as_ref()) {
-                let way_out = match probe.caller {
-                    Caller::Member(caller) => leaves(scene, caller, &of_caller.rules[caller], probe),
-                    Caller::Outside | Caller::Node(_) => Verdict::Passes,
-                };
                 let way_in = enters(scene, of_target, default, probe);
-                verdicts.extend(way_in.iter().map(|enters| if *enters { way_out } else { Verdict::Refused }));
+                for way_out in ways_out(scene, of_caller, probe) {
+                    verdicts
+                        .extend(way_in.iter().map(|enters| if *enters { way_out } else { Verdict::Refused }));
+                }
             }
         }
     }
@@ -46,12 +45,19 @@ pub fn may_ask(rules: &Rules, name: &str) -> bool {
     rules.is_audit || rules.allow_to.as_ref().is_none_or(|allowed| allowed.iter().any(matches))
 }
 
-fn leaves(scene: &Scene, caller: usize, rules: &Rules, probe: &Probe) -> Verdict {
+fn ways_out(scene: &Scene, policy: &Policy, probe: &Probe) -> [Verdict; 2] {
+    let Caller::Member(caller) = probe.caller else { return [Verdict::Passes; 2] };
+    let all = &scene.answers[caller];
+    let certain = Vec::from_iter(all.iter().copied().filter(|answer| !answer.may_be_forgotten));
+    [all, &certain].map(|answers| leaves(answers, &policy.rules[caller], probe))
+}
+
+fn leaves(answers: &[Answer], rules: &Rules, probe: &Probe) -> Verdict {
     let addr = probe.to.ip();
     let has_address = |rule: &&AllowTo| match rule.destination {
         Destination::Any => true,
         Destination::Subnet(subnet) => subnet.contains(&addr),
-        name => scene.answers[caller].iter().any(|answer| answer.addr == addr && names(name, answer.name)),
+        name => answers.iter().any(|answer| answer.addr == addr && names(name, answer.name)),
     };
     let allows = |allowed: &Vec<AllowTo>| {
         !probe.is_forged() && allowed.iter().filter(has_address).any(|rule| covers(&rule.ports, probe))

@@ -95,7 +95,11 @@ fn ask(world: &mut World, member: usize, name: &'static str, v4: bool, dice: &mu
     let mut probes =
         Vec::from_iter(addrs.iter().flat_map(|addr| caller.to(Target::Outside, *addr, &outside::PORTS)));
     probes.retain(|probe| container.way_out.like(probe.to).is_some());
-    world.scene.answers[member].extend(addrs.into_iter().map(|addr| Answer { name, addr }));
+    world.scene.answers[member].extend(addrs.into_iter().map(|addr| Answer {
+        name,
+        addr,
+        may_be_forgotten: false,
+    }));
     // The addresses have to be in the kernel before the answer is there.
     packets::compare(world, caller, probes.into_iter(), Demand::Now)
 }

@@ -30,6 +30,9 @@ pub fn run(world: &mut World, round: &Round, dice: &mut Dice) -> Result<()> {
     };
     world.scene.may_lack_tables = matches!(round, Round::Flush(_) | Round::DaemonKilled(_));
     let mut senders = start_senders(world, &[&world.policy], is_sent, dice);
+    if let Round::DaemonRestarted(host) | Round::DaemonKilled(host) = *round {
+        doubt_answers(world, host);
+    }
     disturb(world, round)?;
     packets::compare_some(world, Demand::Eventually, is_sent)?;
     senders.stop()?;
@@ -39,6 +42,15 @@ pub fn run(world: &mut World, round: &Round, dice: &mut Dice) -> Result<()> {
     }
     world.converge()?;
     packets::compare_some(world, Demand::Now, |probe| !is_sent(probe))
+}
+
+/// A daemon stores only the answers of containers whose destinations are enforced.
+fn doubt_answers(world: &mut World, host: usize) {
+    for (member, rules) in world.policy.rules.iter().enumerate() {
+        if world.scene.members[member].host == host && (rules.is_audit || rules.allow_to.is_none()) {
+            world.scene.answers[member].iter_mut().for_each(|answer| answer.may_be_forgotten = true);
+        }
+    }
 }
 
 fn change_rules(world: &mut World, next: &Policy, dice: &mut Dice) -> Result<()> {

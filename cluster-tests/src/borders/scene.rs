@@ -56,6 +56,8 @@ impl Container {
 pub struct Answer {
     pub name: &'static str,
     pub addr: IpAddr,
+    /// Its daemon has restarted while no rule depended on it.
+    pub may_be_forgotten: bool,
 }
 
 /// At most one of each family.

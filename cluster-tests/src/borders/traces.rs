@@ -24,8 +24,9 @@ pub fn compare(world: &World, dice: &mut Dice) -> Result<()> {
                 && matches!(probe.target, Target::Published { entry: Entry::Node(_), .. })
         },
     ];
-    let probes =
+    let mut probes =
         Vec::from_iter(Caller::all(&world.scene).into_iter().flat_map(|caller| caller.probes(&world.scene)));
+    probes.retain(|probe| model::verdicts(&world.scene, &[&world.policy], probe).len() == 1);
     let is_refused =
         |probe: &Probe| model::verdicts(&world.scene, &[&world.policy], probe).contains(&Verdict::Refused);
     let mut chosen = Vec::new();

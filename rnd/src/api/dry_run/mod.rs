@@ -53,9 +53,12 @@ pub async fn run(
     let restricted = Vec::from_iter(restricted.filter(|spec| rules::enforced(spec).is_some()));
     if !restricted.is_empty() {
         let seen = flows::collect(&swarm, &nodes, None, false).await;
+        // The forecast has only the services that change, and its version of a caller counts.
+        let mut callers = services.clone();
+        callers.extend(managers.services().await?.into_iter().map(|(service, _)| service));
         forecast
             .problems
-            .extend(restricted.into_iter().flat_map(|spec| rules::problems(spec, &services, &seen)));
+            .extend(restricted.into_iter().flat_map(|spec| rules::problems(spec, &callers, &seen)));
     }
     translation.refusals.append(&mut forecast.refusals);
     json(&Forecast { refusals: translation.refusals, warnings: translation.warnings, ..forecast })

@@ -23,7 +23,7 @@ pub(super) fn enforced(spec: &ServiceSpec) -> Option<Policy> {
     (has_rules && policy.mode == PolicyMode::Enforce).then_some(policy)
 }
 
-/// `services`: all, as they are after the change.
+/// Of the `services` with one name, the first counts.
 pub(super) fn problems(spec: &ServiceSpec, services: &[Service], flows: &Flows) -> Vec<Problem> {
     let Some(policy) = enforced(spec) else { return Vec::new() };
     let (name, mut refused) = (&spec.name, BTreeSet::new());

@@ -35,6 +35,8 @@ reasons! {
     ClientNotAllowed "client-not-allowed",
     /// From a container to where its `--allow-to` does not let it go.
     DestinationNotAllowed "destination-not-allowed",
+    /// A broadcast or multicast from a container with `--allow-to`, on its way to the machine.
+    ConfinedBroadcast "confined-broadcast",
     /// From a container with rules for its way out, but not from its own address.
     ForgedSource "forged-source",
     /// To the outside, without an egress address of its family that a node holds.

@@ -20,7 +20,9 @@ use super::{
 };
 use crate::{
     egress::{Answers, Attachment, EgressRules, Holder},
-    flows::DropReason::{DestinationNotAllowed, ForgedSource, InvalidState, NoEgressAddress},
+    flows::DropReason::{
+        ConfinedBroadcast, DestinationNotAllowed, ForgedSource, InvalidState, NoEgressAddress,
+    },
 };
 
 const ALLOWED: &str = "allowed";
@@ -154,7 +156,7 @@ impl Tables {
 {allowed}{neighbours}  ct state related accept
   icmpv6 type {{ 135, 136 }} fib daddr type {{ local, multicast }} accept
   icmpv6 type {{ 135, 136 }} ip6 daddr fe80::/10 accept
-  fib daddr type {{ broadcast, multicast }} drop
+  fib daddr type {{ broadcast, multicast }} drop # {ConfinedBroadcast}
   ct state invalid drop # {InvalidState}
 {note}  meta l4proto tcp reject with tcp reset # {DestinationNotAllowed}
   reject # {DestinationNotAllowed}
