@@ -35,7 +35,7 @@ reasons! {
     ClientNotAllowed "client-not-allowed",
     /// From a container to where its `--allow-to` does not let it go.
     DestinationNotAllowed "destination-not-allowed",
-    /// A broadcast or multicast from a container with `--allow-to`, on its way to the machine.
+    /// A broadcast or multicast from a container with rules for its way out, or a packet from its link-local address.
     ConfinedBroadcast "confined-broadcast",
     /// From a container with rules for its way out, but not from its own address.
     ForgedSource "forged-source",

@@ -240,7 +240,8 @@ impl Tables {
     }
 
     /// Frames for the host go on to the other table. Others are switched, so they are only for a container's own network. The types
-    /// of ICMPv6 are those of multicast listeners and neighbour discovery, and no router forwards from these sources.
+    /// of ICMPv6 are those of multicast listeners and neighbour discovery, and no router forwards from these sources. The first rule of
+    /// `prerouting` only saves the commonest frames a look-up.
     fn ports(&self) -> String {
         let (sets, neighbours) = (self.neighbours.sets(), self.neighbours.rules(OUTGOING, "accept"));
         format!(
@@ -251,16 +252,18 @@ impl Tables {
   meta pkttype host accept
 {neighbours}  icmpv6 type 135 ip6 daddr ff02::1:ff00:0/104 accept
   icmpv6 type {{ 135, 136 }} ip6 daddr {{ fe80::/10, ff02::1 }} accept
-  drop
+  meta pkttype other drop # {DestinationNotAllowed}
+  drop # {ConfinedBroadcast}
  }}
  chain prerouting {{
   type filter hook prerouting priority -300
+  meta pkttype host iifname . ip saddr @own4 accept
   iifname != @ports accept
   iifname . ip saddr @own4 goto own_source
   iifname . ip6 saddr @own6 goto own_source
   iifname . arp saddr ip @own4 accept
   ip6 saddr {{ ::, fe80::/10 }} icmpv6 type {{ 131, 132, 135, 136, 143 }} accept
-  ip6 saddr fe80::/10 drop
+  ip6 saddr fe80::/10 drop # {ConfinedBroadcast}
   drop # {ForgedSource}
  }}
 "
