@@ -100,9 +100,13 @@ fn enters(scene: &Scene, policy: &Policy, default: Option<&Clients>, probe: &Pro
                 }
                 Caller::Member(caller) => has(scene.nodes[scene.members[caller].host].seen_as.like(probe.to)),
             };
+            // Without its node's tables, a container is seen with its own address.
+            let is_seen_itself = matches!(probe.caller, Caller::Member(caller)
+                if scene.may_lack_tables && has(scene.containers[caller].way_out.like(probe.to)));
             (0..scene.nodes.len())
                 .filter(|node| [Entry::Node(*node), Entry::Floating].contains(&entry))
                 .map(at)
+                .chain(is_seen_itself.then_some(true))
                 .collect()
         }
         _ => vec![true],
