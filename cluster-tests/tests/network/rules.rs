@@ -114,7 +114,15 @@ fn audit_counts_what_enforcement_then_refuses() -> Result<()> {
     ensure!(scene.upstream.take_questions().is_empty());
     scene.get("web", "one.example:443")?;
     ensure!(scene.get("web", "one.example:8000").is_err());
-    scene.shows("flows", &["web one.example 8000/tcp refused", "web wild.example not-allowed"])?;
+    scene.shows(
+        "flows",
+        &[
+            "web one.example 8000/tcp refused",
+            "web wild.example not-allowed",
+            "host2 destination-not-allowed",
+            "host2 client-not-allowed",
+        ],
+    )?;
     scene.shows("trace db one.example:8000", &["✓ connection"])?;
     scene.shows(&format!("trace web {}", scene.cluster.hosts[0].first_at(8080)), &["✗ policy"])?;
 

@@ -65,7 +65,7 @@ fn outcomes_are_told_apart(counter: &ConnectionCounter) {
             opened: 2,
             accepted: 2,
             refused: 1,
-            peer_ports: [81, 0, 0, 0, 0, 0, 0, 0],
+            peer_ports: [80, 81, 0, 0, 0, 0, 0, 0],
             last_failed: "10.9.0.1:81".parse().ok(),
             ..with("10.9.0.1")
         },

@@ -29,7 +29,7 @@ fn options_are_read_as_they_are_written() {
     for (bad, why) in [
         ("host_ip", "write key=value"),
         ("host_ip=here", "an IP address"),
-        ("colour=red", "unknown port option \"colour\": use host_ip"),
+        ("colour=red", "unknown port option \"colour\": use from, host_ip"),
         ("interface=a-name-that-is-too-long", "network interface"),
         ("affinity=cookie", "client-ip or none"),
         ("prefer=remote", "local or none"),
