@@ -110,7 +110,8 @@ pub struct GossipConfig {
 pub struct Timing {
     /// Interval of the pulls that nothing has asked for. Changes are pushed, so it need not be short.
     pub round: Duration,
-    /// A node is dead at most this long after its last answer.
+    /// A node that stops answering is declared dead after this time. Late answers add up to five times as
+    /// much, and a link that fails between just two nodes first waits for its turn to be probed.
     pub dead_after: Duration,
     /// A dead node is forgotten after this time. Its addresses are kept until then; the managers decide much earlier.
     pub forget_after: Duration,
