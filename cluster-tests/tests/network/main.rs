@@ -29,6 +29,7 @@ mod many_nodes;
 mod mesh;
 mod nat;
 mod nearest;
+mod old_hosts;
 mod one_way;
 mod overlays;
 mod path_mtu;

@@ -54,14 +54,14 @@ impl Counters {
         Namespace::open(ns).map(Self)
     }
 
-    /// The packets that the rules have counted in the `inet` and `bridge` tables of this name, by their comments.
+    /// The packets that the rules have counted in the `inet`, `bridge` and `netdev` tables of this name, by their comments.
     ///
     /// # Errors
     /// The kernel does not tell.
     pub fn by_comment(&self, table: &str) -> Result<BTreeMap<String, u64>, Cause> {
         let mut sums = BTreeMap::<String, u64>::new();
         // Without a family, the kernel would stop after the first table of this name.
-        for family in [Family::Inet, Family::Bridge] {
+        for family in [Family::Inet, Family::Bridge, Family::Netdev] {
             let mut ask = Message::new(NFT_MSG_GETRULE, 0, &nfgen(family.number(), 0));
             ask.text(NFTA_RULE_TABLE, table);
             for (comment, packets) in self.dump(ask, rule)? {

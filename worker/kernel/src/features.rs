@@ -39,7 +39,7 @@ const TABLES: &[(&str, &str, &str)] = &[
     ),
     (
         "nftables maps with concatenations",
-        "neither published ports nor service addresses work",
+        "neither published ports nor service addresses work (install nftables 1.0.2 or newer)",
         "table inet t { map m { typeof meta l4proto . th dport : ip daddr . th dport; } \
          chain c { type nat hook prerouting priority -100; dnat ip to meta l4proto . th dport map @m; } }",
     ),
@@ -87,17 +87,22 @@ const TABLES: &[(&str, &str, &str)] = &[
 ];
 
 /// What the routing mesh needs to address its replies. Managers know both by how their names begin.
-const fn mesh_replies(headers: HeaderWrites) -> (&'static str, &'static str, &'static str) {
-    match headers {
-        HeaderWrites::Allowed => (
+const fn mesh_replies(headers: HeaderWrites, hook: EgressHook) -> (&'static str, &'static str, &'static str) {
+    match (headers, hook) {
+        (HeaderWrites::Allowed, EgressHook::Absent) => (
+            "netdev egress hook or fwd",
+            "the routing mesh cannot return replies (modprobe nft_fwd_netdev, or install Linux 5.16 or newer)",
+            "table netdev t { chain c { type filter hook ingress device lo priority 0; fwd to meta iif; } }",
+        ),
+        (HeaderWrites::Allowed, EgressHook::Present) => (
             "netdev egress hook",
             "the routing mesh cannot return replies (CONFIG_NETFILTER_EGRESS)",
             "table netdev t { chain c { type filter hook egress device lo priority 0; ether daddr set 02:42:00:00:00:01; } }",
         ),
-        HeaderWrites::Refused => (
+        (HeaderWrites::Refused, _) => (
             "netdev egress hook with fwd",
             "the routing mesh cannot return replies, since rules may not write headers in a user namespace \
-             (modprobe nft_fwd_netdev, outside of it)",
+             (modprobe nft_fwd_netdev outside of it, on Linux 5.16 or newer)",
             "table netdev t { chain c { type filter hook egress device lo priority 0; fwd ip to 10.0.0.1 device meta oif; } }",
         ),
     }
@@ -112,11 +117,47 @@ pub enum HeaderWrites {
     Refused,
 }
 
-/// Tries such a rule, until the kernel has answered: that depends on it and on the process's user namespace, which both stay.
+/// Whether tables of the family `netdev` can see the frames that a device sends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EgressHook {
+    /// Since Linux 5.16.
+    Present,
+    /// As in Ubuntu 22.04's Linux 5.15.
+    Absent,
+}
+
+/// Tries a rule that writes a header.
 pub fn header_writes() -> HeaderWrites {
     static ANSWER: OnceLock<HeaderWrites> = OnceLock::new();
-    let answer = ANSWER.get().copied().or_else(|| Scratch::new().ok()?.run(try_header_write).ok()?);
-    answer.map_or(HeaderWrites::Allowed, |answer| *ANSWER.get_or_init(|| answer))
+    ask_once(&ANSWER, try_header_write).unwrap_or(HeaderWrites::Allowed)
+}
+
+/// Tries a chain on that hook.
+pub fn egress_hook() -> EgressHook {
+    static ANSWER: OnceLock<EgressHook> = OnceLock::new();
+    ask_once(&ANSWER, try_egress_hook).unwrap_or(EgressHook::Present)
+}
+
+/// Asks until the kernel has answered: the answer depends on it and on the process's user namespace, which both stay.
+fn ask_once<T: Copy + Send>(known: &OnceLock<T>, ask: fn() -> Option<T>) -> Option<T> {
+    let answer = known.get().copied().or_else(|| Scratch::new().ok()?.run(ask).ok()?)?;
+    Some(*known.get_or_init(|| answer))
+}
+
+fn try_egress_hook() -> Option<EgressHook> {
+    let kernel = LinuxKernel::new();
+    let add = |hook: &str| {
+        let table =
+            format!("table netdev t {{ chain c {{ type filter hook {hook} device lo priority 0; }} }}");
+        kernel.execute(&Step::RunNft { ns: Ns::Host, script: script(&table) }).map_err(|error| error.cause)
+    };
+    match add("egress") {
+        Ok(()) => Some(EgressHook::Present),
+        Err(Cause::Nft(said)) if said.contains("not supported") => {
+            add("ingress").ok().map(|()| EgressHook::Absent)
+        }
+        Err(_) => None,
+    }
 }
 
 fn try_header_write() -> Option<HeaderWrites> {
@@ -303,7 +344,8 @@ fn in_scratch(inner: &Ns) -> Vec<Tried> {
         "overlay networks and the routing mesh do not work",
         kernel.execute(&vxlan),
     ));
-    let tables: Vec<_> = TABLES.iter().copied().chain([mesh_replies(header_writes())]).collect();
+    let tables: Vec<_> =
+        TABLES.iter().copied().chain([mesh_replies(header_writes(), egress_hook())]).collect();
     tried.extend(refused_tables(&kernel, &tables));
     let flush = Step::FlushConntrack { ns: Ns::Host, filters: vec![ConntrackFilter::family(IpFamily::V4)] };
     tried.push((

@@ -29,7 +29,7 @@ use super::{
     netlink::{socket::Socket, wire::Message},
     netns,
     nft::{self, Template},
-    observe, owner, probe, routing,
+    observe, probe, routing,
     ruleset::{Family, Ruleset},
     step::Ns,
     sub_interface, sysctl, wireguard,
@@ -262,8 +262,8 @@ impl LinuxKernel {
     }
 
     fn replace_table(&self, ns: &Namespace, ruleset: &Ruleset) -> Result<(), Cause> {
+        let compile = || Template::compile(ruleset).map(|template| self.keep_template(ruleset, template));
         if ruleset.is_owned() {
-            let compile = || owner::compile(ruleset).map(|template| self.keep_template(ruleset, template));
             return self.template(ruleset).map_or_else(compile, Ok)?.apply(ns, ruleset);
         }
         if let Some(template) = self.template(ruleset) {
@@ -273,6 +273,9 @@ impl LinuxKernel {
                     tracing::warn!(table = ruleset.table, %cause, "replacing a whole nftables table with nft")
                 }
             }
+        }
+        if nft::legacy::is_needed(ns, ruleset) {
+            return compile()?.apply(ns, ruleset);
         }
         nft::run(ns, &ruleset.script())?;
         nft::update_elements(ns, ruleset.family, &ruleset.table, &ruleset.beyond_script())?;

@@ -7,17 +7,13 @@
 use std::{io, os::fd::OwnedFd};
 
 use crate::{
-    LinuxKernel, Ns, Ruleset,
-    error::Cause,
-    linux::Namespace,
+    LinuxKernel, Ns,
     netlink::{
         abi::*,
         socket::{Socket, nfgen},
         wire::{Message, attrs, be32},
     },
-    netns::Scratch,
-    nft::{self, Template},
-    ruleset::{Family, OWNED},
+    ruleset::Family,
 };
 
 impl LinuxKernel {
@@ -60,20 +56,10 @@ fn owner(socket: &mut Socket, table: &str) -> Option<u32> {
     found.ok().and(port)
 }
 
-/// What `nft` makes of such a table. It would own what it creates, so it works in a namespace of its own.
-pub(super) fn compile(ruleset: &Ruleset) -> Result<Template, Cause> {
-    let scratch = Scratch::new().map_err(Cause::system("make a namespace"))?;
-    let ns = Namespace::open(&scratch.ns())?;
-    let body = ruleset.body.trim_start_matches(OWNED).to_owned();
-    let plain = Ruleset { family: ruleset.family, table: ruleset.table.clone(), body, elements: Vec::new() };
-    nft::run(&ns, &plain.script())?;
-    Template::read(&ns, plain.family, &plain.table)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Element, ElementChange, Kernel, Part, Step};
+    use crate::{Element, ElementChange, Kernel, Part, Ruleset, Step, netns::Scratch, ruleset::OWNED};
 
     #[test]
     fn owned_table_outlives_flush_and_daemon_while_its_socket_is_kept() {

@@ -1,4 +1,4 @@
-//! Runs the programs by which other firewalls are read and changed.
+//! Runs a firewall's program for its output.
 
 use std::{
     io::{self, Write},

@@ -88,6 +88,7 @@ impl World {
                 bridge_netfilter: BridgeNetfilter::Off,
                 ipv6: Default::default(),
                 header_writes: kernel::features::HeaderWrites::Allowed,
+                egress_hook: kernel::features::EgressHook::Present,
                 settled: true,
                 firewall_compat: true,
                 bridge_settings: Default::default(),

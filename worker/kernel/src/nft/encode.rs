@@ -119,8 +119,8 @@ impl Kind {
             9 => Some(Kind::Mac),
             12 => Some(Kind::Proto),
             13 => Some(Kind::Port),
-            // integer, mark
-            4 | 19 => Some(Kind::U32),
+            // integer, mark, classid
+            4 | 19 | 23 => Some(Kind::U32),
             41 => Some(Kind::IfName),
             _ => None,
         }

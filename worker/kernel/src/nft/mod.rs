@@ -5,6 +5,7 @@
 
 mod encode;
 pub(super) mod forward;
+pub(super) mod legacy;
 mod observe;
 pub(super) mod oversized;
 pub(super) mod seal;

@@ -14,9 +14,10 @@ use super::{
             socket::{Socket, nfgen},
             wire::{Message, attrs, be32, text},
         },
-        ruleset::{ElementChange, Family, Ruleset},
+        netns::Scratch,
+        ruleset::{ElementChange, Family, OWNED, Ruleset},
     },
-    messages, owned_table,
+    legacy, messages, owned_table, run,
 };
 
 /// The fixed part of a table: all but the changing elements.
@@ -44,9 +45,14 @@ fn copy(kind: u16, flags: u16, payload: &[u8], keep: impl Fn(u16) -> bool) -> Me
 
 /// A rule's expressions, with counters at zero. For an expression that writes a header option, the kernel reports a flags
 /// attribute that it refuses when the rule is created (`nft_exthdr_dump_set` and `nft_exthdr_tcp_set_init`).
-fn expressions(rule: &mut Message, list: &[u8]) {
+fn expressions(rule: &mut Message, list: &[u8], interval_sets: &BTreeSet<String>) {
     rule.nest(NFTA_RULE_EXPRESSIONS | NLA_F_NESTED, |rule| {
+        let mut previous: &[u8] = &[];
         for (_, expression) in attrs(list, 0) {
+            if let Some(register) = legacy::unconverted_slot(previous, expression, interval_sets) {
+                legacy::convert(rule, register);
+            }
+            previous = expression;
             let part = |wanted| attrs(expression, 0).find(|(kind, _)| *kind == wanted).map(|(_, v)| v);
             let data = part(NFTA_EXPR_DATA).unwrap_or_default();
             if part(NFTA_EXPR_NAME).is_some_and(|name| text(name) == "counter") {
@@ -80,6 +86,19 @@ impl Template {
         Self::read(ns, ruleset.family, &ruleset.table).map(Some)
     }
 
+    /// Lets `nft` create the table in a namespace of its own, for a table that it must not create in the real one: it would own
+    /// it, or the rules are not right yet.
+    pub(in super::super) fn compile(ruleset: &Ruleset) -> Result<Self, Cause> {
+        let scratch = Scratch::new().map_err(Cause::system("make a namespace"))?;
+        let ns = Namespace::open(&scratch.ns())?;
+        let body = ruleset.body.trim_start_matches(OWNED).to_owned();
+        let plain =
+            Ruleset { family: ruleset.family, table: ruleset.table.clone(), body, elements: Vec::new() };
+        let script = plain.script();
+        run(&ns, &if legacy::is_needed(&ns, ruleset) { legacy::rewritten(&script) } else { script })?;
+        Self::read(&ns, plain.family, &plain.table)
+    }
+
     /// Reads a table, without the elements of its named sets.
     pub(in super::super) fn read(ns: &Namespace, family: Family, table: &str) -> Result<Self, Cause> {
         let mut socket = ns.netfilter();
@@ -105,13 +124,18 @@ impl Template {
         })?;
 
         let mut anonymous = BTreeSet::new();
+        let mut interval_sets = BTreeSet::new();
         let mut id = 0;
         let sets = socket.dump(ask(NFT_MSG_GETSET, NFTA_SET_TABLE), |m| {
             if !ours(m.payload, NFTA_SET_TABLE) {
                 return Ok(None);
             }
-            if find(m.payload, NFTA_SET_FLAGS).map_or(0, be32) & NFT_SET_ANONYMOUS != 0 {
+            let flags = find(m.payload, NFTA_SET_FLAGS).map_or(0, be32);
+            if flags & NFT_SET_ANONYMOUS != 0 {
                 anonymous.extend(find(m.payload, NFTA_SET_NAME).map(text));
+            }
+            if flags & NFT_SET_INTERVAL != 0 {
+                interval_sets.extend(find(m.payload, NFTA_SET_NAME).map(text));
             }
             let keep = |kind| kind <= NFTA_SET_EXPRESSIONS && kind != NFTA_SET_HANDLE && kind != NFTA_SET_ID;
             let mut set = copy(NFT_MSG_NEWSET, NLM_F_CREATE, m.payload, keep);
@@ -132,7 +156,7 @@ impl Template {
             Ok(ours.then(|| {
                 let mut rule = copy(NFT_MSG_NEWRULE, flags, m.payload, |kind| keep.contains(&kind));
                 if let Some(list) = find(m.payload, NFTA_RULE_EXPRESSIONS) {
-                    expressions(&mut rule, list);
+                    expressions(&mut rule, list, &interval_sets);
                 }
                 rule
             }))

@@ -32,7 +32,7 @@ use ipnet::IpNet;
 use kernel::{
     Ns, Parent, SubInterface,
     facts::{BridgeNetfilter, Ipv6},
-    features::HeaderWrites,
+    features::{EgressHook, HeaderWrites},
 };
 use proto::model::{
     Mac, Network, NetworkId, NodeId, OverlayEncryption, Owner, Port, PortConfig, PortHandover, SubnetAddr,
@@ -158,6 +158,8 @@ pub struct LocalFacts {
     pub ipv6: Ipv6,
     /// Where they are refused, tables use NAT and `fwd` instead.
     pub header_writes: HeaderWrites,
+    /// Without it, the mesh and encrypted overlays use other hooks.
+    pub egress_hook: EgressHook,
     /// The supervisor has reported which sandboxes to keep. Until then, nothing is removed after a start.
     pub settled: bool,
     /// Add rules to other firewalls' forward chains that would drop our traffic.
@@ -386,6 +388,8 @@ pub struct NodeDesired {
     pub ipv6: Ipv6,
     /// See [`LocalFacts::header_writes`].
     pub header_writes: HeaderWrites,
+    /// See [`LocalFacts::egress_hook`].
+    pub egress_hook: EgressHook,
     /// Address and device for VXLAN.
     pub underlay: Underlay,
     /// Subnets of the gateway bridge; the default if nobody here needs it.
@@ -481,6 +485,7 @@ impl NodeDesired {
             bridge_netfilter: local.bridge_netfilter != BridgeNetfilter::Absent,
             ipv6: local.ipv6,
             header_writes: local.header_writes,
+            egress_hook: local.egress_hook,
             mesh,
             networks,
             sandboxes,

@@ -69,7 +69,7 @@ pub(super) struct MeshContent {
     pub peer_elements: Layer,
     pub hairpins: Layer,
     pub port_elements: Layer,
-    /// Those of the table on the device's egress hook.
+    /// Those of the table that addresses replies.
     pub egress: Layer,
     /// Without the next hops of its default routes.
     pub forwarding: Forwarding,

@@ -37,14 +37,14 @@ use super::{
 };
 use crate::desired::{Mesh, NodeDesired};
 
-/// Next hops of the mesh's default routes. They exist only as neighbour entries, and the egress hook replaces their MAC.
-const NEXT_HOPS: [IpAddr; 2] =
+/// Next hops of the mesh's default routes. They exist only as neighbour entries, and `mesh_replies` replaces their MAC.
+pub(super) const NEXT_HOPS: [IpAddr; 2] =
     [IpAddr::V4(Ipv4Addr::new(169, 254, 1, 1)), IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1))];
 /// The mesh device's IPv4 address, without which the kernel's loose reverse path check would be a strict one. The node's
 /// address on `ingress` is only a source for NAT: as a local address it would hide a machine that has the same, such as a
 /// cloud's name server at 10.0.0.2.
 const DEVICE_ADDR: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 0, 114));
-const NEXT_HOP_MAC: Mac = Mac([0x02, 0x42, 0, 0, 0, 0]);
+pub(super) const NEXT_HOP_MAC: Mac = Mac([0x02, 0x42, 0, 0, 0, 0]);
 
 /// Whether the mesh has this family. Below an MTU of 1280 the kernel removes IPv6 from its device.
 pub(super) fn has(mesh: &Mesh, v4: bool) -> bool {
@@ -102,6 +102,9 @@ fn forwarding(p: &Planner<'_>, mesh: &Mesh) -> Forwarding {
     let mut forwarding = p.content.mesh.forwarding.clone();
     for hop in next_hops(mesh) {
         forwarding.neighbours.insert(hop, Neighbour::of_node(NEXT_HOP_MAC));
+    }
+    if let Some(destination) = mesh_replies::destination(p.desired) {
+        forwarding.fdb.insert(NEXT_HOP_MAC, destination);
     }
     forwarding
 }
@@ -229,11 +232,12 @@ pub(super) fn plan(p: &Planner<'_>) -> Unit {
     let (inet, netdev) = (layers(p, mesh), egress_layers(p));
     // Deleting the device removes its hook, but not the rest of the table.
     let ruleset = mesh_replies::ruleset(desired);
-    let is_whole = |t: &Table| !fresh && t.chains.contains("egress");
+    let is_whole = |t: &Table| !fresh && t.chains.contains(mesh_replies::base_chain(desired));
     let egress = d.table(&ruleset, netdev, p.known, is_whole);
     let ruleset =
         rulesets::mesh(names, &desired.gateway, mesh, desired.marks, &desired.underlay, checks_reverse_paths);
     let ruleset = p.content.mesh_clients.value.added_to(ruleset);
+    let ruleset = mesh_replies::with_unmarking(ruleset, desired);
     let ruleset = rulesets::before_dockerd(ruleset, desired.shares_ports);
     let table = d.table(&ruleset, inet, p.known, |_| true);
     // Last, because they lead over the machine's own devices, which may go down at any moment.

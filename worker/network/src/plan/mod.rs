@@ -326,7 +326,9 @@ pub fn scope(desired: &NodeDesired, known: &Known, focus: &Focus) -> Scope {
             look(&network.ns, links, sysctls, &[]);
             if balancer::exists(network) {
                 look(&network.ns, Links::NONE, balancer::sysctls(network), &balancer::TABLES);
-                look(&network.ns, Links::NONE, vec![], &[(Family::Netdev, rulesets::OVERLAY_TABLE)]);
+                let marking =
+                    [(Family::Netdev, rulesets::OVERLAY_TABLE), (Family::Bridge, rulesets::MARKING_TABLE)];
+                look(&network.ns, Links::NONE, vec![], &marking);
             }
         }
     }

@@ -9,7 +9,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
-use kernel::{LinkKind, Links, Ns, Step, Table, Vxlan, alias};
+use kernel::{LinkKind, Links, Ns, Step, Table, Vxlan, alias, features::EgressHook};
 use proto::model::{Mac, Network, NetworkDriver, OverlayEncryption, Subnet, SubnetAddr, WorkloadId};
 
 use super::{
@@ -215,10 +215,17 @@ fn plan<'a>(p: &Planner<'a>, network: &'a DesiredNetwork) -> Unit {
         });
     }
     if *encryption == Some(OverlayEncryption::Esp) {
-        let marking = rulesets::marking(DEVICE, desired.names.esp);
-        // Deleting the device removes its hook, but not the rest of the table.
-        let whole = |t: &Table| device.is_some() && t.chains.contains("egress");
-        d.table(&marking, Layers::new(), p.known, whole);
+        let mark = desired.names.esp;
+        match desired.egress_hook {
+            EgressHook::Present => {
+                // Deleting the device removes its hook, but not the rest of the table.
+                let whole = |t: &Table| device.is_some() && t.chains.contains("egress");
+                d.table(&rulesets::marking(DEVICE, mark), Layers::new(), p.known, whole)
+            }
+            EgressHook::Absent => {
+                d.table(&rulesets::marking_on_bridge(DEVICE, mark), Layers::new(), p.known, |_| true)
+            }
+        };
     }
     d.mtu(DEVICE, device, network.mtu);
     d.master(DEVICE, device, BRIDGE);

@@ -10,6 +10,8 @@ use crate::{
 
 /// The table in the namespace of an encrypted overlay.
 pub const OVERLAY_TABLE: &str = "rn";
+/// Takes its place where the kernel has no egress hook. In the family `bridge`, the load balancer has the other name.
+pub const MARKING_TABLE: &str = "rn-marking";
 
 /// Drops unencrypted frames of encrypted overlays in both directions (see `plan/encryption.rs`).
 ///
@@ -56,4 +58,16 @@ pub fn marking(device: &str, mark: u32) -> Ruleset {
 "
     );
     Ruleset { family: Family::Netdev, table: OVERLAY_TABLE.into(), body, elements: Vec::new() }
+}
+
+/// The same for a kernel without that hook: the frames are marked as they leave the overlay's bridge.
+pub fn marking_on_bridge(device: &str, mark: u32) -> Ruleset {
+    let body = format!(
+        " chain postrouting {{
+  type filter hook postrouting priority 0
+  oifname \"{device}\" meta mark set {mark:#010x}
+ }}
+"
+    );
+    Ruleset { family: Family::Bridge, table: MARKING_TABLE.into(), body, elements: Vec::new() }
 }

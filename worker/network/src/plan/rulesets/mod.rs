@@ -35,7 +35,7 @@ pub mod records;
 mod sandbox;
 
 pub use balancer::{balancer, replies};
-pub use encryption::{OVERLAY_TABLE, clear_text, marking};
+pub use encryption::{MARKING_TABLE, OVERLAY_TABLE, clear_text, marking, marking_on_bridge};
 pub use host::{policy, transit};
 pub use ranges::{CLIENT_SLOTS, client_chain, range_chain};
 pub use sandbox::{callers, has_virtual_addresses, moved, resolver, sandbox, sandbox_by_nat};

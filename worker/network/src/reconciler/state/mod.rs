@@ -160,6 +160,7 @@ impl State {
             bridge_netfilter: bridge_netfilter(),
             ipv6: ipv6(),
             header_writes: features::header_writes(),
+            egress_hook: features::egress_hook(),
             settled: false,
             firewall_compat: config.firewall_compat,
             bridge_settings: config.bridge_settings.clone(),

@@ -128,6 +128,7 @@ impl State {
         // Without `nft`, the kernel could not be asked at the start.
         if !self.failed.is_empty() {
             self.local.header_writes = kernel::features::header_writes();
+            self.local.egress_hook = kernel::features::egress_hook();
         }
         self.local.former_members = self.members.after(view, Instant::now());
         table
