@@ -44,7 +44,7 @@ const LATE_ROUND_TRIPS: u32 = 3;
 /// Parameters of the detector. Its other times are shares of `dead_after`; their comments give them for 3 s.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// A node that stops answering is dead to all others after this time at most.
+    /// See [`Timing::dead_after`](crate::Timing::dead_after).
     pub dead_after: Duration,
     /// Time without a sign of life after which a dead node is forgotten.
     pub forget_after: Duration,
