@@ -16,7 +16,7 @@ STARTED := $(PROGRAMS) --bin rn-testd --bin rn-test-plugin
 SUBJECTS := containers docker network operations services swarm
 # Tests that cannot run on this machine are listed here. With RN_REQUIRE=1 they fail if the machine could run them.
 SKIPS := $(CARGO_TARGET_DIR)/skipped
-# Output directory of `dist` and `deb`.
+# Output directory of `deb`, `rpm` and `dist`.
 PACKAGES := $(CARGO_TARGET_DIR)/packages
 # RocksDB, built once for all targets.
 ROCKSDB := $(CARGO_TARGET_DIR)/rocksdb
@@ -52,7 +52,7 @@ test-kernel test-vm test-upgrade test-clients chaos takeovers builds hosts diagn
 endif
 
 .DEFAULT_GOAL := help
-.PHONY: help deps build-deps build test test-kernel test-vm test-upgrade test-clients sim chaos takeovers builds hosts diagnoses borders fuzz check fmt demo demo-down bench bench-kernel bench-release release-check install packaged-programs dist deb clean
+.PHONY: help deps build-deps build test test-kernel test-vm test-upgrade test-clients sim chaos takeovers builds hosts diagnoses borders fuzz check fmt demo demo-down bench bench-kernel bench-release release-check install packaged-programs dist deb rpm clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-13s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -96,12 +96,12 @@ test: deps $(PAGE_TOOLS) ## build and run every test (needs root; ONLY=text: tho
 
 # Builds Debian's kernel, with ESP, netem, ipvlan, 802.1q and so on, as user-mode Linux (x86-64), and runs test programs on it.
 # `libraries` stands for the crates' own tests; the other names are modules of the cluster tests.
-TESTS ?= libraries lossy_links encrypted ipvlan macvlan sctp takeover transparency wireguard
-test-kernel bench-kernel: export RN_KERNEL = $(CARGO_TARGET_DIR)/kernel/linux
+TESTS ?= libraries lossy_links encrypted ipvlan macvlan old_hosts sctp takeover transparency wireguard
+test-kernel bench-kernel: export RN_KERNEL = $(CARGO_TARGET_DIR)/kernel$(LINUX)/linux
 test-kernel bench-kernel: export CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER = $(CURDIR)/cluster-tests/kernel/run.sh
-test-kernel: deps ## run tests that need features this machine's kernel lacks, on Debian's (TESTS="sctp logs": only these; ONLY=name: only such functions)
+test-kernel: deps ## run tests that need features this machine's kernel lacks, on Debian's (TESTS="sctp logs": only these; ONLY=name: only such functions; LINUX=5.10: on that one)
 	@deploy/scripts/deps.sh flex bison bc
-	@cluster-tests/kernel/build.sh $(dir $(RN_KERNEL))
+	@cluster-tests/kernel/build.sh $(dir $(RN_KERNEL)) $(LINUX)
 	@# That kernel has no network, so what its tests would download is fetched here.
 	@deploy/scripts/unpack.sh $(PACKAGES) nginx nginx-common docker.io containerd runc
 	cargo build --workspace $(STARTED) --tests
@@ -110,11 +110,10 @@ test-kernel: deps ## run tests that need features this machine's kernel lacks, o
 		$(if $(ONLY),--include-ignored $(ONLY),$(addsuffix ::,$(TESTS)))
 
 # Slower than all other tests together, and each machine takes a full CPU. THEME: alone, confinement, swarm, firewalls, doctor, encrypted, shutdown, takeover, packages.
-# `packages` tests the Debian package, which is only built if this theme is named.
-test-vm: deps ## test reboots, power failures and network failures on virtual machines (THEME=name: only some; DEBIAN=trixie: that release)
+# `packages` tests the packages, which are only built if this theme is named.
+test-vm: deps $(if $(filter packages,$(THEME)),deb rpm) ## test reboots, power failures and network failures on virtual machines (THEME=name: only some; DEBIAN=trixie: that release)
 	@deploy/scripts/deps.sh qemu-system-x86 mmdebstrap e2fsprogs kmod cpio xz-utils
 	@cluster-tests/vm/image.sh $(CARGO_TARGET_DIR)/vm $(DEBIAN)
-	$(if $(filter packages,$(THEME)),@deploy/scripts/package.sh deb $(PACKAGES) $(ROCKSDB))
 	cargo build --workspace $(STARTED) --bin rn-vm
 	cargo test --workspace --test vm -- --ignored --nocapture --test-threads=1 $(THEME)
 
@@ -195,7 +194,7 @@ endif
 
 bench-kernel: build-deps ## the same on Debian's kernel, as in test-kernel (BENCHES=throughput, which then includes IPVS)
 	@deploy/scripts/deps.sh flex bison bc ipvsadm
-	@cluster-tests/kernel/build.sh $(dir $(RN_KERNEL))
+	@cluster-tests/kernel/build.sh $(dir $(RN_KERNEL)) $(LINUX)
 	@$(MAKE) --no-print-directory bench BENCHES="$(if $(filter command%,$(origin BENCHES)),$(BENCHES),throughput)"
 
 bench-release: build-deps ## print the headline figures as ratios to those of the last release (four minutes, after both are built)
@@ -210,7 +209,7 @@ release-check: ## run every check on this commit and print a table; goes on wher
 check: deps $(PAGE_TOOLS) ## check formatting, lints, dependencies and licences without changing anything
 	cargo fmt --all --check
 	@deploy/scripts/deps.sh shellcheck flake8
-	shellcheck deploy/scripts/{message-decisions,release-check,releases,unused-deps}.sh cluster-tests/clients/tools/{*.sh,start-postgres}
+	shellcheck deploy/scripts/{lint-packages,message-decisions,package,release-check,releases,unused-deps}.sh cluster-tests/data/old-nft/nft cluster-tests/clients/tools/{*.sh,start-postgres}
 	@if command -v actionlint >/dev/null; then actionlint; else echo "SKIPPED: actionlint is not installed"; fi
 	flake8 --max-line-length 150 cluster-tests/clients
 	cd rnctl/page && npm run --silent check
@@ -238,8 +237,12 @@ packaged-programs:
 dist: packaged-programs ## build an archive for other machines: programs, manual pages, systemd unit, deploy/scripts/install.sh
 	@deploy/scripts/package.sh archive $(PACKAGES) $(ROCKSDB)
 
-deb: packaged-programs ## build a Debian package for this release of Debian and newer ones
+deb: packaged-programs ## build a package for Debian and Ubuntu
 	@deploy/scripts/package.sh deb $(PACKAGES) $(ROCKSDB)
+
+rpm: packaged-programs ## build a package for RHEL, its relatives and Amazon Linux
+	@deploy/scripts/deps.sh rpm
+	@deploy/scripts/package.sh rpm $(PACKAGES) $(ROCKSDB)
 
 clean: ## remove the build directory
 	rm -rf $(CURDIR)/target

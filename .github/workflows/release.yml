@@ -1,5 +1,4 @@
-# Builds the packages of a tag such as v1.0.0. GitHub, Gitea and Forgejo all read this directory; on the last two, register runners
-# with the labels below. See "Releases" in CONTRIBUTING.md.
+# Publishes the packages of a tag such as v1.1.0, with their checksums, as a release on GitHub. See "Releases" in CONTRIBUTING.md.
 name: release
 
 on:
@@ -18,24 +17,45 @@ jobs:
           - { arch: amd64, runner: ubuntu-24.04 }
           - { arch: arm64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
-    # Debian 12 has the oldest C library that the packages are for. Outside GitHub, actions need the image's Node.js.
+    # What is built on a later Debian does not start on older machines.
     container: node:26-bookworm
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       - name: Compare the tag with the version
         run: |
           grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml ||
             { echo "Cargo.toml does not have the version of $GITHUB_REF_NAME: change it, and tag that commit"; exit 1; }
       - name: Build
         run: |
-          make deb dist
+          make deb rpm dist
           mkdir packages
-          cp target/packages/rn_*.deb target/packages/rn-*.tar.gz packages
-          cd packages
-          sha256sum rn* >SHA256SUMS-${{ matrix.arch }}
+          cp target/packages/rn_*.deb target/packages/rn-*.rpm target/packages/rn-*.tar.gz packages
       - uses: actions/upload-artifact@v4
         with:
           name: rn-${{ matrix.arch }}
           path: packages
           if-no-files-found: error
+
+  release:
+    needs: packages
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/download-artifact@v5
+        with:
+          path: packages
+          merge-multiple: true
+      - name: Publish
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          (cd packages && sha256sum rn* >SHA256SUMS)
+          # The notes are the changelog's first section, with links that work outside of the repository.
+          awk '/^## /{ section++; next } section == 1' CHANGELOG.md |
+            sed -E "s#\]\(([^):]*)\)#]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/\1)#g" >notes.md
+          case $GITHUB_REF_NAME in *-*) prerelease=true ;; *) prerelease=false ;; esac
+          gh release create "$GITHUB_REF_NAME" --verify-tag --prerelease=$prerelease --title "rn ${GITHUB_REF_NAME#v}" \
+            --notes-file notes.md packages/*

@@ -23,6 +23,8 @@ packages=(
     firewalld ufw
     # for the takeover; since Debian 13 the client is a package of its own, which the machines do not need
     docker.io
+    # installs the other package
+    rpm
 )
 
 version=$suite-$(cat "$here"/* /etc/os-release | sha256sum | cut -d' ' -f1)

@@ -55,7 +55,8 @@ if [ "$(cat "$dir/built" 2>/dev/null)" != "$crate" ]; then
     tr -s ' ' '\n' <"$crate/rocksdb_lib_sources.txt" | grep '\.cc' |
         sed 's|^|rocksdb/|; s|^rocksdb/util/build_version.cc$|build_version.cc|; s|.*|#include "&"|' |
         split -l 16 --additional-suffix=.cc - "$dir/build/"
-    flags=(-O2 -fPIC -ffunction-sections -fdata-sections -std=c++20 -w -include cstdint
+    # The managers wait for the disk rather than for this code, and -O2 takes nearly twice as long to compile.
+    flags=(-Os -fPIC -ffunction-sections -fdata-sections -std=c++20 -w -include cstdint
         -I . -I rocksdb -I rocksdb/include -I "$(sources lz4-sys)/liblz4/lib"
         -DLZ4 -DNDEBUG -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION
         -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT)

@@ -25,9 +25,9 @@ pub fn images() -> Result<PathBuf> {
     Ok(target_dir()?.join("vm"))
 }
 
-/// The path of the Debian package that `make deb` creates. It may not exist.
-pub fn package() -> Result<PathBuf> {
-    Ok(target_dir()?.join("packages/rn.deb"))
+/// The path of the package that the target `deb` or `rpm` creates. It may not exist.
+pub fn package(target: &str) -> Result<PathBuf> {
+    Ok(target_dir()?.join(format!("packages/rn.{target}")))
 }
 
 /// The shared libraries of a program that are not Debian's, such as a RocksDB from `ROCKSDB_LIB_DIR`.
@@ -39,7 +39,7 @@ fn foreign_libraries(program: &Path) -> Result<Vec<PathBuf>> {
 }
 
 /// Creates a disk at `path` that contains the files of `make install`, the directory `deploy`, the tests' programs in
-/// `bin`, what a machine's root lacks to run the daemon in `libraries`, and `rn.deb` if it exists.
+/// `bin`, what a machine's root lacks to run the daemon in `libraries`, and `rn.deb` and `rn.rpm` if they exist.
 pub fn programs(path: &Path) -> Result<()> {
     let tree = path.with_extension("tree");
     let source = repository::path(".");
@@ -56,8 +56,10 @@ pub fn programs(path: &Path) -> Result<()> {
         run(Command::new("cp").arg("--parents").args([&library, &libraries]))?;
     }
     run(Command::new("cp").arg("-r").arg(source.join("deploy")).arg(&tree))?;
-    if package()?.exists() {
-        fs::copy(package()?, tree.join("rn.deb"))?;
+    for target in ["deb", "rpm"] {
+        if package(target)?.exists() {
+            fs::copy(package(target)?, tree.join(format!("rn.{target}")))?;
+        }
     }
     // Symbols are not needed there.
     let installed = ["rnd", "rn-shim", "rnctl"].map(|name| tree.join("usr/local/bin").join(name));
