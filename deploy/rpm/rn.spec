@@ -13,6 +13,8 @@ Version: @VERSION@
 Release: 1
 Summary: Run containers on a cluster, in the place of Docker Swarm
 License: Apache-2.0
+Group: System Environment/Daemons
+Packager: @MAINTAINER@
 # deploy/debian/control says what these are for. On RHEL, tini is in EPEL.
 Requires: nftables >= 1.0.2, iproute, procps, ca-certificates
 Requires(post): /usr/sbin/groupadd
@@ -70,3 +72,7 @@ if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then systemctl daemon-reload || t
 %doc /usr/share/man/man*/*
 %doc /usr/share/doc/rn
 %license /usr/share/licenses/rn
+
+%changelog
+* @DAY@ @MAINTAINER@ - @VERSION@-1
+- See CHANGELOG.md.

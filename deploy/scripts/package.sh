@@ -15,6 +15,7 @@ programs=(rnd rnctl rn-shim rn-cni)
 oldest_glibc=2.34
 # That of Debian 12. In later ones, functions that every program calls have new versions.
 newest_glibc_for_building=2.36
+maintainer='The rn developers <developers@rn.invalid>'
 umask 022
 cd "$source"
 
@@ -119,7 +120,8 @@ make_root() {
 }
 
 filled() { # a template
-    sed -e "s/@VERSION@/$package_version/" -e '/^@DESCRIPTION@$/{r deploy/debian/description' -e 'd}' "$1"
+    sed -e "s/@VERSION@/$package_version/" -e "s/@MAINTAINER@/$maintainer/" -e "s/@DAY@/$(LC_ALL=C date -r CHANGELOG.md '+%a %b %d %Y')/" \
+        -e '/^@DESCRIPTION@$/{r deploy/debian/description' -e 'd}' "$1"
 }
 
 announce() { # a package, and gives it a name without the version, for scripts
@@ -135,7 +137,7 @@ make_deb() {
     make_root
     install -m 0644 deploy/debian/copyright "$docs"
     printf 'rn (%s-1) unstable; urgency=medium\n\n  * See CHANGELOG.md.\n\n -- %s  %s\n' "$package_version" \
-        "$(sed -n 's/^Maintainer: //p' deploy/debian/control)" "$(date -R -r CHANGELOG.md)" | gzip -9n >"$docs/changelog.Debian.gz"
+        "$maintainer" "$(date -R -r CHANGELOG.md)" | gzip -9n >"$docs/changelog.Debian.gz"
     install -D -t "$control" deploy/debian/{postinst,prerm,postrm}
     echo /etc/rn/daemon.json >"$control/conffiles"
     (cd "$root" && find usr -type f -print0 | sort -z | xargs -0 md5sum) >"$control/md5sums"
