@@ -24,7 +24,7 @@ case ${2-} in
         exit 2
         ;;
 esac
-version=$({ cat "$here"/{config,build.sh}; apt-cache policy "$source" | grep Candidate; } | sha256sum | cut -d' ' -f1)
+version=$({ cat "$here"/{config,build.sh}; apt-cache policy "$source" | sed -n '/Candidate/p'; } | sha256sum | cut -d' ' -f1)
 [ "$(cat "$dir/version" 2>/dev/null)" = "$version" ] && exit 0
 echo "building $source as a program in $dir: up to 20 minutes, once"
 work=$(mktemp -d --tmpdir="$dir")
