@@ -97,11 +97,11 @@ test: deps $(PAGE_TOOLS) ## build and run every test (needs root; ONLY=text: tho
 # Builds Debian's kernel, with ESP, netem, ipvlan, 802.1q and so on, as user-mode Linux (x86-64), and runs test programs on it.
 # `libraries` stands for the crates' own tests; the other names are modules of the cluster tests.
 TESTS ?= libraries lossy_links encrypted ipvlan macvlan old_hosts sctp takeover transparency wireguard
-test-kernel bench-kernel: export RN_KERNEL = $(CARGO_TARGET_DIR)/kernel$(LINUX)/linux
+test-kernel bench-kernel: export RN_KERNEL = $(CARGO_TARGET_DIR)/kernel/linux
 test-kernel bench-kernel: export CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER = $(CURDIR)/cluster-tests/kernel/run.sh
-test-kernel: deps ## run tests that need features this machine's kernel lacks, on Debian's (TESTS="sctp logs": only these; ONLY=name: only such functions; LINUX=5.10: on that one)
+test-kernel: deps ## run tests that need features this machine's kernel lacks, on Debian's (TESTS="sctp logs": only these; ONLY=name: only such functions)
 	@deploy/scripts/deps.sh flex bison bc
-	@cluster-tests/kernel/build.sh $(dir $(RN_KERNEL)) $(LINUX)
+	@cluster-tests/kernel/build.sh $(dir $(RN_KERNEL))
 	@# That kernel has no network, so what its tests would download is fetched here.
 	@deploy/scripts/unpack.sh $(PACKAGES) nginx nginx-common docker.io containerd runc
 	cargo build --workspace $(STARTED) --tests
@@ -194,7 +194,7 @@ endif
 
 bench-kernel: build-deps ## the same on Debian's kernel, as in test-kernel (BENCHES=throughput, which then includes IPVS)
 	@deploy/scripts/deps.sh flex bison bc ipvsadm
-	@cluster-tests/kernel/build.sh $(dir $(RN_KERNEL)) $(LINUX)
+	@cluster-tests/kernel/build.sh $(dir $(RN_KERNEL))
 	@$(MAKE) --no-print-directory bench BENCHES="$(if $(filter command%,$(origin BENCHES)),$(BENCHES),throughput)"
 
 bench-release: build-deps ## print the headline figures as ratios to those of the last release (four minutes, after both are built)

@@ -7,7 +7,7 @@ set -euo pipefail
 target=$(realpath -m "$1")
 shift
 cd "$(dirname "$0")/../.."
-all=(check test test-upgrade test-clients sim chaos takeovers builds hosts diagnoses borders test-kernel old-kernel test-vm fuzz packages cargo-install)
+all=(check test test-upgrade test-clients sim chaos takeovers builds hosts diagnoses borders test-kernel test-vm fuzz packages cargo-install)
 checks=("${@:-${all[@]}}")
 for check in "${checks[@]}"; do
     if [[ " ${all[*]} " != *" $check "* ]]; then
@@ -23,7 +23,7 @@ commit=$(git rev-parse --short=8 HEAD)
 results=$target/release-check
 mkdir -p "$results"
 # These would narrow a check down.
-unset MAKEFLAGS LINUX ONLY TESTS THEME COMMIT SITE SEED FIRST RN_TEST_SITE
+unset MAKEFLAGS ONLY TESTS THEME COMMIT SITE SEED FIRST RN_TEST_SITE
 export OPTIMISED=1
 
 parts() { # of a check
@@ -37,7 +37,6 @@ parts() { # of a check
         borders) seq 0 24 96 ;;
         hosts) seq 0 50 150 ;;
         test-kernel) sed -n 's/^TESTS ?= //p' Makefile | tr ' ' '\n' ;;
-        old-kernel) echo 5.10 ;;
         test-vm) sed -n '/packages/!s/^mod \(.*\);$/\1/p' cluster-tests/tests/vm/main.rs ;;
         fuzz) basename -s .rs cluster-tests/fuzz/fuzz_targets/*.rs ;;
         packages) printf '%s\n' archive lint installed ;;
@@ -57,7 +56,6 @@ run() { # a check's part
         borders/*) make borders FIRST="$2" SEEDS=24 ;;
         hosts/*) make hosts FIRST="$2" SEEDS=50 ;;
         test-kernel/*) make test-kernel TESTS="$2" ;;
-        old-kernel/*) make test-kernel LINUX="$2" TESTS=old_hosts ;;
         test-vm/*) make test-vm THEME="$2::" ;;
         fuzz/*) make fuzz TARGET="$2" RUNS=-1 DURATION=60 ;;
         packages/archive) make dist ;;
@@ -87,7 +85,7 @@ inputs() { # of a check's part, as a digest
         test-upgrade) read=(cluster-tests/tests/operations) ;;
         sim) read=(cluster-tests/simulation) ;;
         chaos) read=(cluster-tests/src/chaos) ;;
-        test-kernel | old-kernel) read=(docs/guides cluster-tests/tests ':!cluster-tests/tests/vm') ;;
+        test-kernel) read=(docs/guides cluster-tests/tests ':!cluster-tests/tests/vm') ;;
         test-vm) read=(cluster-tests/tests/vm/{main,"$2"}.rs) ;;
         fuzz) read=(cluster-tests/fuzz) ;;
     esac

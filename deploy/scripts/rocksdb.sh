@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds RocksDB as a static library, from the sources in the crate librocksdb-sys. That crate would compile its 340 files one by one,
-# which takes an hour of CPU time, mostly for the same headers. Here, several files share a compilation, which takes about 8 minutes.
+# which takes an hour of CPU time, mostly for the same headers. Here, several files share a compilation, which takes about 7 minutes.
 #
 #   deploy/scripts/rocksdb.sh DIR               leaves librocksdb.a and include/ in DIR
 #   deploy/scripts/rocksdb.sh DIR --for-cargo   also writes .cargo/config.toml, so that Cargo links this library in all builds of this clone

@@ -1,5 +1,5 @@
-//! Hosts with an old `nft` and a kernel without the egress hook, in one swarm with others. A script plays their part;
-//! `make test-kernel LINUX=5.10` runs these tests on a kernel that really lacks the hook.
+//! Hosts with an old `nft` and a kernel without the egress hook, in one swarm with others. A script plays their part, since
+//! Debian has neither.
 
 use std::{env, net::SocketAddr};
 

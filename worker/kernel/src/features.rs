@@ -7,6 +7,7 @@ use std::{
     sync::OnceLock,
 };
 
+use nix::errno::Errno;
 use proto::model::Protocol;
 
 use super::{
@@ -190,6 +191,7 @@ pub fn probe() -> Vec<Missing> {
         }
     };
     check("cgroup file system", "no container can start", cgroups());
+    check("mount_setattr", "no container can start (install Linux 5.14 or newer)", mount_attributes());
     let namespaces = ("network namespaces", "no container can have a network");
     let (host, inner) = match (Scratch::new(), Scratch::new()) {
         (Ok(host), Ok(inner)) => (host, inner),
@@ -216,6 +218,17 @@ fn cgroups() -> Result<(), String> {
         .iter()
         .any(|file| Path::new("/sys/fs/cgroup").join(file).exists());
     is_mounted.then_some(()).ok_or_else(|| "mount -t cgroup2 cgroup2 /sys/fs/cgroup".to_owned())
+}
+
+/// The runtime sets the options of all mounts by this system call. A kernel that has it refuses these arguments in other words.
+fn mount_attributes() -> Result<(), String> {
+    let nothing = std::ptr::null::<u8>();
+    // SAFETY: With a size of zero, the kernel reads through neither pointer.
+    let result = unsafe { libc::syscall(libc::SYS_mount_setattr, -1, nothing, 0, nothing, 0_usize) };
+    match Errno::result(result) {
+        Err(error @ Errno::ENOSYS) => Err(error.to_string()),
+        _ => Ok(()),
+    }
 }
 
 /// Checks that this kernel can make such sub-interfaces. This loads the kernel module if there is one. Takes some
