@@ -21,9 +21,14 @@ use serde_json::Value;
 use crate::{
     cgroup,
     lan::{Lan, Namespace, Port},
+    repository,
     translated::Translated,
     wait,
 };
+
+/// The flags that keep a daemon from using eBPF.
+pub const WITHOUT_EBPF: [&str; 3] =
+    ["--virtual-addresses=nftables", "--mesh-fast-path=false", "--count-connections=false"];
 
 /// The path of a program of this build, which is in the directory `RN_PROGRAMS` or in one above the test program.
 pub fn binary(name: &str) -> Result<PathBuf> {
@@ -121,6 +126,14 @@ impl Host {
             let _ = self.id.set(id);
         }
         self.id.get().map(String::as_str)
+    }
+
+    /// From its next start, the daemon finds what Ubuntu 22.04 has: an old `nft`, and a kernel without the egress hook and our eBPF.
+    pub fn use_old_system(&mut self) -> Result<()> {
+        let stand_in = repository::path("cluster-tests/data/old-nft");
+        self.env.push(("PATH", format!("{}:{}", stand_in.display(), std::env::var("PATH")?)));
+        self.flags.extend(WITHOUT_EBPF.map(String::from));
+        Ok(())
     }
 
     /// Its IPv4 address.

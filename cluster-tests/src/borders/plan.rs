@@ -39,6 +39,7 @@ pub struct Plan {
     pub(super) seed: u64,
     pub(super) site: Site,
     pub(super) uses_ebpf: bool,
+    pub(super) has_old_hosts: bool,
     pub(super) uses_wireguard: bool,
     pub(super) members: Vec<Member>,
     pub(super) policy: Policy,
@@ -81,13 +82,15 @@ impl Plan {
         let rounds = generator.rounds(&members, &policy);
         let uses_ebpf = !generator.dice.one_in(3);
         let uses_wireguard = site == Site::Front && generator.dice.one_in(4);
-        Self { seed, site, uses_ebpf, uses_wireguard, members, policy, rounds }
+        let has_old_hosts = !uses_ebpf && generator.dice.one_in(2);
+        Self { seed, site, uses_ebpf, has_old_hosts, uses_wireguard, members, policy, rounds }
     }
 
     pub(super) fn setting(&self) -> String {
         let ebpf = if self.uses_ebpf { "with" } else { "without" };
         let wireguard = if self.uses_wireguard { ", inside WireGuard" } else { "" };
-        format!("on {}, {ebpf} eBPF{wireguard}", self.site)
+        let old = if self.has_old_hosts { ", on old hosts" } else { "" };
+        format!("on {}, {ebpf} eBPF{wireguard}{old}", self.site)
     }
 }
 

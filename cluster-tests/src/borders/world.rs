@@ -24,8 +24,6 @@ use super::{
 };
 use crate::{Client, Cluster, Host, bench::task::Task, front, host, lan, wait};
 
-const WITHOUT_EBPF: [&str; 3] =
-    ["--virtual-addresses=nftables", "--mesh-fast-path=false", "--count-connections=false"];
 /// How often a new container repeats its first calls, which takes a quarter of a second.
 const FIRST_ROUNDS: usize = 8;
 
@@ -71,8 +69,10 @@ impl World {
         for host in &mut self.cluster.hosts {
             // The receivers listen only once the containers run.
             host.flags.push("--listen-timeout=0s".into());
-            if !plan.uses_ebpf {
-                host.flags.extend(WITHOUT_EBPF.map(String::from));
+            if plan.has_old_hosts {
+                host.use_old_system()?;
+            } else if !plan.uses_ebpf {
+                host.flags.extend(host::WITHOUT_EBPF.map(String::from));
             }
             host.start()?;
         }

@@ -78,6 +78,8 @@ pub struct Plan {
     pub restores: bool,
     /// Three seeds in five have a service with rules for its traffic.
     pub(super) has_border: bool,
+    /// In one seed of seven, every second host has an old kernel and `nft`.
+    pub(super) has_old_hosts: bool,
     /// These come before any fault, so they have to succeed.
     pub(super) opening: Vec<Change>,
     pub(super) steps: Vec<Step>,
@@ -114,7 +116,18 @@ impl Plan {
 
         let (gossip_threshold, restores) =
             ((seed % 2 == 1).then_some(2), (seed + seed / Site::ALL.len() as u64) % 3 == 2);
-        Self { seed, rounds, site, gossip_threshold, restores, has_border, opening, steps: planner.steps }
+        let has_old_hosts = seed % 7 == 3;
+        Self {
+            seed,
+            rounds,
+            site,
+            gossip_threshold,
+            restores,
+            has_border,
+            has_old_hosts,
+            opening,
+            steps: planner.steps,
+        }
     }
 }
 

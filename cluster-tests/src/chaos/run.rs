@@ -63,6 +63,9 @@ impl<'a> Run<'a> {
     }
 
     fn steps(&mut self) -> Result<()> {
+        if self.plan.has_old_hosts {
+            self.world.cluster.hosts.iter_mut().step_by(2).try_for_each(crate::Host::use_old_system)?;
+        }
         self.world.form_swarm(self.plan.gossip_threshold)?;
         let restricted = self.border.as_ref().map(Border::creation);
         for change in self.plan.opening.iter().chain(&restricted) {

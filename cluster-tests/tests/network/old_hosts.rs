@@ -1,10 +1,10 @@
 //! Hosts with an old `nft` and a kernel without the egress hook, in one swarm with others. A script plays their part, since
 //! Debian has neither.
 
-use std::{env, net::SocketAddr};
+use std::net::SocketAddr;
 
 use anyhow::{Context, Result, ensure};
-use cluster_tests::{Client, Cluster, Host, image::IMAGE, lan::ip, probe, repository, site::Site};
+use cluster_tests::{Client, Cluster, Host, image::IMAGE, lan::ip, probe, site::Site};
 use nix::sys::signal::Signal;
 use skip::Need;
 
@@ -13,11 +13,7 @@ use crate::hosts::{converged, sh};
 /// Three nodes, of which the first two are old.
 fn swarm(site: Site) -> Result<Cluster> {
     let mut cluster = Cluster::at(site, 3, Host::new)?;
-    let path = format!("{}:{}", repository::path("cluster-tests/data/old-nft").display(), env::var("PATH")?);
-    for host in &mut cluster.hosts[..2] {
-        host.env.push(("PATH", path.clone()));
-        host.flags.extend(["--virtual-addresses=nftables".into(), "--mesh-fast-path=false".into()]);
-    }
+    cluster.hosts[..2].iter_mut().try_for_each(Host::use_old_system)?;
     cluster.hosts.iter_mut().try_for_each(Host::start)?;
     cluster.import()?;
     cluster.form(1)?;
