@@ -35,6 +35,11 @@ pub fn iptables(bytes: &[u8]) {
     let _ = super::iptables::table(&String::from_utf8_lossy(bytes));
 }
 
+/// What `nft --version` prints.
+pub fn nft_version(bytes: &[u8]) {
+    nft::legacy::is_legacy(&String::from_utf8_lossy(bytes));
+}
+
 /// Reads any bytes as an answer of `wireguard-go`.
 pub fn wireguard_go(bytes: &[u8]) {
     wireguard::userspace::read(&String::from_utf8_lossy(bytes));
@@ -68,5 +73,6 @@ mod tests {
         smoke::smoke(seeds.map(|seed| Message::route(seed, 0).finish(1).to_vec()), 5000, netlink);
         let saved = ":FORWARD DROP [0:0]\n-A FORWARD -m comment --comment \"rn:a\" -j X\n-A X -j DROP\n";
         smoke::smoke([saved.as_bytes().to_vec()], 1000, iptables);
+        smoke::smoke([b"nftables v1.0.2 (Lester Gooch)".to_vec()], 1000, nft_version);
     }
 }

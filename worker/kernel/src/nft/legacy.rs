@@ -32,7 +32,7 @@ pub(crate) fn is_needed(ns: &Namespace, ruleset: &Ruleset) -> bool {
 }
 
 /// Reads `nftables v1.0.2 (Lester Gooch)`.
-fn is_legacy(version: &str) -> bool {
+pub(crate) fn is_legacy(version: &str) -> bool {
     let numbers = version.split(' ').nth(1).unwrap_or_default().trim_start_matches('v').split('.');
     let numbers: Result<Vec<u32>, _> = numbers.map(str::parse).collect();
     numbers.is_ok_and(|numbers| numbers[..] < RECENT_VERSION[..])
