@@ -29,6 +29,8 @@ pub async fn run(
     let mut leadership = store.leadership();
     loop {
         let term = tokio::select! {
+            // A manager that stops is still the leader, and must not begin the work again.
+            biased;
             () = shutdown.cancelled() => return,
             led = leadership.wait_for(Leadership::is_leader) => match led {
                 Ok(led) => led.clone(),
