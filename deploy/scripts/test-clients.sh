@@ -8,6 +8,8 @@
 #                                                                    tests; for `differential` a pattern of cases, and --seed N
 #   AT=dockerd deploy/scripts/test-clients.sh …                      the same against Debian 13's dockerd, to see what passes there
 set -euo pipefail
+# Our lints do not apply to the clients.
+unset RUSTC_WORKSPACE_WRAPPER
 bin=$(realpath "$1"); shift
 root=$(realpath "$(dirname "$0")/../..")
 suites=(docker-py bollard tools differential)
