@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use cluster_tests::{
     Cluster, Host,
     bench::running::Running,
@@ -11,6 +11,10 @@ use cluster_tests::{
     probe,
     site::Site,
     wait,
+};
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
 };
 
 /// A swarm with an overlay `app`, and servers outside at the ports 443 and 8000.
@@ -181,5 +185,29 @@ fn rules_that_cannot_hold_are_refused_by_name() -> Result<()> {
     }
     ensure!(scene.rnctl("service ls -q")?.is_empty());
     ensure!(scene.rnctl("ps -aq")?.lines().count() == 1);
+    Ok(())
+}
+
+/// The daemon is suspended, so that the flush lasts. Connections that conntrack knows are still translated then.
+#[test]
+fn client_that_is_no_longer_admitted_stays_out_after_a_flush() -> Result<()> {
+    let scene = Scene::new(1)?;
+    scene.create("web --publish published=8080,target=80,protocol=udp,mode=host")?;
+    let host = scene.cluster.manager();
+    let open = |addr| scene.cluster.client.enter(|| probe::udp_from(0, addr))?;
+    let [refused, admitted] = host.at(8080).map(open);
+    let (refused, admitted) = (refused?, admitted?);
+    for socket in [&refused, &admitted] {
+        wait::until("the port answers", wait::SHORT, || probe::ask(socket))?;
+    }
+    scene.change("swarm update --publish-from ::/0")?;
+
+    let daemon = Pid::from_raw(host.pid().context("no daemon")?);
+    kill(daemon, Signal::SIGSTOP)?;
+    let flushed = host.ns.shell("nft flush ruleset");
+    let answers = [&refused, &admitted].map(probe::ask);
+    kill(daemon, Signal::SIGCONT)?;
+    flushed?;
+    ensure!(matches!(answers, [Err(_), Ok(_)]), "{answers:?}");
     Ok(())
 }

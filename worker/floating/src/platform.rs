@@ -124,7 +124,7 @@ impl Platform for Linux {
     fn forget_stale_flows(&self, addr: IpAddr) -> Result<(), KernelError> {
         let all = ConntrackFilter::family(IpFamily::of(addr));
         let filters = vec![
-            ConntrackFilter { proto: Some(Protocol::Udp.number()), reply_src: Some(addr), ..all },
+            ConntrackFilter { proto: Some(Protocol::Udp.number()), reply_src: Some(addr), ..all.clone() },
             ConntrackFilter { closed_to: Some(addr), ..all },
         ];
         LinuxKernel::new().execute(&Step::FlushConntrack { ns: Ns::Host, filters })

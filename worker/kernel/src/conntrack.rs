@@ -5,6 +5,8 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
+use proto::model::policy::Clients;
+
 use super::{
     error::{Cause, unless},
     linux::Namespace,
@@ -152,9 +154,11 @@ fn is_empty(ns: &Namespace) -> Result<bool, Cause> {
 /// Lets the kernel delete all matching connections; false if it cannot match them. By IPv6 address, it deletes exactly
 /// those that do *not* match (`ctnetlink_filter_match_tuple`; seen on 6.18).
 fn flush_by_kernel(ns: &Namespace, filter: &ConntrackFilter) -> Result<bool, Cause> {
-    let ConntrackFilter { family, proto, orig_src, reply_src, ports_here, unanswered, closed_to } = *filter;
+    let ConntrackFilter { family, proto, orig_src, reply_src, ports_here, unanswered, closed_to, .. } =
+        *filter;
     let has_addr = orig_src.is_some() || reply_src.is_some();
-    if unanswered || closed_to.is_some() || ports_here.is_some() || family == IpFamily::V6 && has_addr {
+    let names_destination = closed_to.is_some() || ports_here.is_some() || filter.orig_dst.is_some();
+    if unanswered || names_destination || filter.except_from.is_some() || family == IpFamily::V6 && has_addr {
         return Ok(false);
     }
     // The kernel respects the family only in messages with a version above 0.
@@ -204,8 +208,9 @@ pub(super) struct Listed<'a> {
 
 impl<'a> Listed<'a> {
     pub(super) fn read(ns: &'a Namespace, filters: &'a [&'a ConntrackFilter]) -> Result<Self, Cause> {
-        let names_ports = filters.iter().any(|filter| filter.ports_here.is_some());
-        let own = if names_ports { own_addrs(ns)? } else { HashSet::new() };
+        let needs_own =
+            filters.iter().any(|filter| filter.ports_here.is_some() || filter.except_from.is_some());
+        let own = if needs_own { own_addrs(ns)? } else { HashSet::new() };
         let mut families = filters.iter().map(|filter| filter.family);
         let one = families.next().filter(|first| families.all(|family| family == *first));
         let all = Message::new(IPCTNL_MSG_CT_GET, 0, &[one.map_or(0, IpFamily::number), 0, 0, 0]);
@@ -258,6 +263,8 @@ fn matching(payload: &[u8], filters: &[&ConntrackFilter], own: &HashSet<IpAddr>)
         orig.dport.is_some_and(|port| (first..=last).contains(&port))
             && orig.dst.as_ref().is_some_and(is_here)
     };
+    let is_stranger =
+        |known: &Clients| orig.src.is_some_and(|src| !known.includes(src) && !own.contains(&src));
     let matches = |filter: &&ConntrackFilter| {
         filter.family.number() == family
             && (!filter.unanswered || status & IPS_SEEN_REPLY == 0)
@@ -265,7 +272,9 @@ fn matching(payload: &[u8], filters: &[&ConntrackFilter], own: &HashSet<IpAddr>)
             && filter.closed_to.is_none_or(|addr| orig.dst == Some(addr) && is_closed(payload))
             && fits(filter.orig_src, orig.src)
             && fits(filter.reply_src, reply.src)
+            && fits(filter.orig_dst, orig.dst)
             && filter.ports_here.is_none_or(leads_to)
+            && filter.except_from.as_ref().is_none_or(is_stranger)
     };
     filters.iter().any(matches).then(|| (family, raw.to_vec()))
 }

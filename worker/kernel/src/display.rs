@@ -284,6 +284,10 @@ impl Display for ConntrackFilter {
             IpFamily::V6 => "-f ipv6",
         })?;
         write!(f, "{}{}", Opt("-p", &self.proto), Opt("--orig-src", &self.orig_src))?;
+        if let Some(clients) = &self.except_from {
+            write!(f, " except from {}", clients.words().join(","))?;
+        }
+        write!(f, "{}", Opt("--orig-dst", &self.orig_dst))?;
         if let Some((first, last)) = self.ports_here {
             write!(f, " --orig-port-dst {first}-{last} at own addresses")?;
         }

@@ -12,7 +12,9 @@ use std::{
 };
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use proto::model::{IpvlanFlag, IpvlanMode, Mac, MacvlanMode, Port, SubnetAddr, Vni, WireguardKey};
+use proto::model::{
+    IpvlanFlag, IpvlanMode, Mac, MacvlanMode, Port, SubnetAddr, Vni, WireguardKey, policy::Clients,
+};
 
 use super::{
     esp::{EspId, EspPolicy, EspState},
@@ -307,7 +309,7 @@ pub struct Neigh {
 }
 
 /// Which connections to delete from connection tracking. All given fields must match; addresses must be of `family`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConntrackFilter {
     /// The family.
     pub family: IpFamily,
@@ -315,6 +317,10 @@ pub struct ConntrackFilter {
     pub proto: Option<u8>,
     /// Source address of the first packet.
     pub orig_src: Option<IpAddr>,
+    /// Only connections from other machines than these, and than the namespace itself.
+    pub except_from: Option<Clients>,
+    /// Destination address of the first packet, before translation.
+    pub orig_dst: Option<IpAddr>,
     /// Only connections to these ports (first and last) of an address of the namespace itself, before translation.
     pub ports_here: Option<(u16, u16)>,
     /// Source address of the replies: the backend, after translation.
@@ -332,6 +338,8 @@ impl ConntrackFilter {
             family,
             proto: None,
             orig_src: None,
+            except_from: None,
+            orig_dst: None,
             ports_here: None,
             reply_src: None,
             unanswered: false,

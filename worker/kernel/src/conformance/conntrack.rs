@@ -56,28 +56,30 @@ fn connections_are_forgotten_by_what_they_are() {
                 .unwrap()
         };
         let all = || count(&["-f", "ipv4"]) + count(&["-f", "ipv6"]);
-        let (v4, v6) = (ConntrackFilter::family(IpFamily::V4), ConntrackFilter::family(IpFamily::V6));
+        let (v4, v6) = (|| ConntrackFilter::family(IpFamily::V4), || ConntrackFilter::family(IpFamily::V6));
         let to = Some("10.0.0.2".parse().unwrap());
-        let udp = ConntrackFilter { proto: Some(17), ..v4 };
+        let udp = || ConntrackFilter { proto: Some(17), ..v4() };
         let cases = [
-            (v4, 3),
-            (v6, 3),
-            (udp, 3),
-            (ConntrackFilter { proto: Some(6), ..v4 }, 6),
-            (ConntrackFilter { reply_src: to, ..v4 }, 4),
-            (ConntrackFilter { reply_src: to, ..udp }, 4),
-            (ConntrackFilter { reply_src: to, unanswered: true, ..udp }, 4),
-            (ConntrackFilter { reply_src: Some("fd00::2".parse().unwrap()), ..v6 }, 5),
-            (ConntrackFilter { orig_src: Some("10.0.0.1".parse().unwrap()), ..v4 }, 3),
-            (ConntrackFilter { orig_src: to, ..v4 }, 6),
-            (ConntrackFilter { ports_here: Some((53, 54)), ..udp }, 6),
-            (ConntrackFilter { ports_here: Some((53, 60)), ..udp }, 5),
-            (ConntrackFilter { ports_here: Some((55, 55)), ..v6 }, 5),
+            (v4(), 3),
+            (v6(), 3),
+            (udp(), 3),
+            (ConntrackFilter { proto: Some(6), ..v4() }, 6),
+            (ConntrackFilter { reply_src: to, ..v4() }, 4),
+            (ConntrackFilter { reply_src: to, ..udp() }, 4),
+            (ConntrackFilter { reply_src: to, unanswered: true, ..udp() }, 4),
+            (ConntrackFilter { reply_src: Some("fd00::2".parse().unwrap()), ..v6() }, 5),
+            (ConntrackFilter { orig_src: Some("10.0.0.1".parse().unwrap()), ..v4() }, 3),
+            (ConntrackFilter { orig_src: to, ..v4() }, 6),
+            (ConntrackFilter { ports_here: Some((53, 54)), ..udp() }, 6),
+            (ConntrackFilter { ports_here: Some((53, 60)), ..udp() }, 5),
+            (ConntrackFilter { ports_here: Some((55, 55)), ..v6() }, 5),
+            (ConntrackFilter { orig_dst: to, ..v4() }, 4),
+            (ConntrackFilter { except_from: Some(Default::default()), orig_dst: to, ..v4() }, 6),
         ];
-        let everything = vec![v4, v6];
+        let everything = vec![v4(), v6()];
         for (filter, left) in cases {
             // Many filters are matched in another way than one.
-            for filters in [vec![filter], vec![filter; 10]] {
+            for filters in [vec![filter.clone()], vec![filter.clone(); 10]] {
                 k.run(&[Step::FlushConntrack { ns: a.clone(), filters: everything.clone() }]);
                 assert_eq!(all(), 0);
                 send();

@@ -2,7 +2,9 @@
 //!
 //! * of a UDP sender without pauses, whose task is gone, or which began before the port was published;
 //! * of unanswered connections to a task that has gone without a drain, or whose node has died;
-//! * of callers that a task no longer accepts.
+//! * of callers that a task no longer accepts;
+//! * of clients that a published port no longer admits. Its rule stops their packets, but the entry would still translate them
+//!   once the firewall is flushed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,11 +16,13 @@ use ipnet::IpNet;
 use kernel::{ConntrackFilter, IpFamily, Ns, Step};
 use proto::model::{
     NetworkId, Port, Protocol, WorkloadId,
-    policy::{PolicyMode, Ports},
+    policy::{Clients, PolicyMode, PortRange, Ports},
 };
 
 use crate::{
-    desired::{Admission, CallerRules, Callers, KnownCallers, MeshPorts, NodeDesired, Translation},
+    desired::{
+        Admission, CallerRules, Callers, KnownCallers, MeshPorts, NodeDesired, RestrictedPort, Translation,
+    },
     plan::balancer,
 };
 
@@ -52,10 +56,11 @@ pub(super) fn to_forget(
     }
     filters.entry(Ns::Host).or_default().extend(taken_down(before, old, desired));
     let changed = changed_udp_ports(before, desired);
-    let families = [IpFamily::V4, IpFamily::V6].map(ConntrackFilter::family);
     filters.entry(Ns::Host).or_default().extend(changed.into_iter().flat_map(|ports| {
+        let families = IpFamily::BOTH.map(ConntrackFilter::family);
         families.map(|family| ConntrackFilter { proto: Some(UDP), ports_here: Some(ports), ..family })
     }));
+    filters.entry(Ns::Host).or_default().extend(no_longer_admitted(before, desired));
     for (id, sandbox) in &desired.sandboxes {
         let old = before.sandboxes.get(id).map_or(&Callers::Unsaid, |s| &s.callers);
         for addr in newly_denied(old, &sandbox.callers) {
@@ -129,6 +134,43 @@ fn changed_udp_ports(before: &NodeDesired, now: &NodeDesired) -> BTreeSet<(Port,
     let udp = opened_or_closed.map(|change| change.key.0).filter(|range| range.protocol == Protocol::Udp);
     changed.extend(udp.map(|range| (range.first, range.last)));
     changed
+}
+
+/// The connections of other machines that a new or changed rule for a port's clients refuses. This machine's containers keep
+/// theirs, since the rule may admit them by the address that they call.
+fn no_longer_admitted(before: &NodeDesired, now: &NodeDesired) -> Vec<ConntrackFilter> {
+    let mut filters = Vec::new();
+    for (table, ports) in now.restricted_ports() {
+        let old = before.restricted_ports().find(|(name, _)| *name == table).map(|(_, old)| old);
+        if old == Some(ports) {
+            continue;
+        }
+        let unchanged: BTreeSet<_> = old.into_iter().flat_map(|old| enforced(old)).collect();
+        for rule in enforced(ports).filter(|rule| !unchanged.contains(rule)) {
+            let admitted: Clients = rule.clients.subnets().chain(now.routed_subnets()).collect();
+            let has_family = |family: &IpFamily| rule.addr.is_none_or(|addr| IpFamily::of(addr) == *family);
+            filters.extend(IpFamily::BOTH.into_iter().filter(has_family).map(|family| ConntrackFilter {
+                proto: Some(rule.ports.protocol.number()),
+                ports_here: Some((rule.ports.first, rule.ports.last)),
+                orig_dst: rule.addr.filter(|addr| !addr.is_unspecified()),
+                except_from: Some(admitted.clone()),
+                ..ConntrackFilter::family(family)
+            }));
+        }
+    }
+    filters
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ClientRule<'a> {
+    addr: Option<IpAddr>,
+    ports: PortRange,
+    clients: &'a Clients,
+}
+
+fn enforced(ports: &[RestrictedPort]) -> impl Iterator<Item = ClientRule<'_>> {
+    let enforced = ports.iter().filter(|port| port.mode == PolicyMode::Enforce);
+    enforced.map(|port| ClientRule { addr: port.addr, ports: port.ports, clients: &port.clients })
 }
 
 /// Callers that could open some connections to a task before, and cannot any more.
@@ -334,8 +376,9 @@ mod tests {
         let mut dead = w.clone();
         dead.set_alive("b", false);
         let unanswered = all(Protocol::Tcp, ["10.0.0.12", "fd00:1::c"]);
-        assert_eq!(forgotten(&w, &dead), [of_there, unanswered].concat());
-        assert_eq!(forgotten(&w, &without(there.clone())), [of_there, unanswered].concat(), "it has crashed");
+        let both = [of_there, unanswered.clone()].concat();
+        assert_eq!(forgotten(&w, &dead), both);
+        assert_eq!(forgotten(&w, &without(there.clone())), both, "it has crashed");
 
         let mut only_tcp = w.clone();
         let ports = &mut only_tcp.service_mut("web").ports;
