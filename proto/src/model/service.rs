@@ -438,8 +438,45 @@ impl From<&Service> for ServiceOutline {
             labels: spec.labels.clone(),
             networks: spec.task.networks.clone(),
             endpoint: spec.endpoint.clone(),
-            ports,
+            ports: with_clients_of(&spec.endpoint.ports, ports),
             vips,
         }
+    }
+}
+
+/// The allocated ports with the clients that the spec names. The allocation follows an update a moment later than the labels, so a
+/// node might otherwise enforce the old clients, which were only audited.
+fn with_clients_of(asked: &[PortConfig], mut allocated: Vec<PortConfig>) -> Vec<PortConfig> {
+    if asked.iter().map(|port| &port.from).eq(allocated.iter().map(|port| &port.from)) {
+        return allocated;
+    }
+    let key = |port: &PortConfig, published| (port.protocol, port.mode, port.host_ip, port.target, published);
+    let clients: BTreeMap<_, _> = asked.iter().map(|port| (key(port, port.published), &port.from)).collect();
+    for port in &mut allocated {
+        let chosen = || clients.get(&key(port, 0));
+        if let Some(from) = clients.get(&key(port, port.published)).or_else(chosen) {
+            port.from.clone_from(from);
+        }
+    }
+    allocated
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn outline_has_the_specs_clients_before_the_allocation_follows() {
+        let port = |published, target, from: &str| PortConfig {
+            published,
+            target,
+            from: from.parse().ok(),
+            ..PortConfig::default()
+        };
+        let allocated = vec![port(8080, 80, "none"), port(30000, 81, "none"), port(8082, 82, "none")];
+        let asked = [port(0, 81, "10.0.0.0/8"), port(8080, 80, "any")];
+        let expected = [port(8080, 80, "any"), port(30000, 81, "10.0.0.0/8"), port(8082, 82, "none")];
+        assert_ne!(allocated, expected);
+        assert_eq!(with_clients_of(&asked, allocated), expected);
     }
 }
