@@ -1,14 +1,14 @@
 //! What rn says about the rules of a border, and their limits. `borders` judges the packets.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{
     Cluster, Host,
-    bench::running::Running,
+    bench::{running::Running, task::Task},
     borders::{outside, upstream::Upstream},
     image::IMAGE,
-    probe,
+    lan, probe,
     site::Site,
     wait,
 };
@@ -189,6 +189,36 @@ fn rules_that_cannot_hold_are_refused_by_name() -> Result<()> {
 }
 
 /// The daemon is suspended, so that the flush lasts. Connections that conntrack knows are still translated then.
+fn while_flushed<T>(host: &Host, work: impl FnOnce() -> T) -> Result<T> {
+    let daemon = Pid::from_raw(host.pid().context("no daemon")?);
+    kill(daemon, Signal::SIGSTOP)?;
+    let done = host.ns.shell("nft flush ruleset").map(|()| work());
+    kill(daemon, Signal::SIGCONT)?;
+    done
+}
+
+#[test]
+fn sender_that_began_during_a_flush_is_masqueraded_after_the_repair() -> Result<()> {
+    let scene = Scene::new(1)?;
+    scene.create("web")?;
+    let host = scene.cluster.manager();
+    let to = SocketAddr::new(outside::address(10, true), 514);
+    let receiver = scene.cluster.client.enter(|| UdpSocket::bind(to))??;
+    receiver.set_read_timeout(Some(wait::SHORT))?;
+    let task = Task::of(&scene.cluster, host, "web", "app")?;
+    let sender = lan::enter(&task.netns, || probe::udp_from(0, to))??;
+    let source = || {
+        sender.send(b"line")?;
+        anyhow::Ok(receiver.recv_from(&mut [0; 8])?.1.ip())
+    };
+    ensure!(while_flushed(host, source)?? != host.v4(), "the flush has had no effect");
+    wait::until("it has the host's address", wait::SHORT, || {
+        let seen = source()?;
+        ensure!(seen == host.v4(), "{seen}");
+        Ok(())
+    })
+}
+
 #[test]
 fn client_that_is_no_longer_admitted_stays_out_after_a_flush() -> Result<()> {
     let scene = Scene::new(1)?;
@@ -202,12 +232,7 @@ fn client_that_is_no_longer_admitted_stays_out_after_a_flush() -> Result<()> {
     }
     scene.change("swarm update --publish-from ::/0")?;
 
-    let daemon = Pid::from_raw(host.pid().context("no daemon")?);
-    kill(daemon, Signal::SIGSTOP)?;
-    let flushed = host.ns.shell("nft flush ruleset");
-    let answers = [&refused, &admitted].map(probe::ask);
-    kill(daemon, Signal::SIGCONT)?;
-    flushed?;
+    let answers = while_flushed(host, || [&refused, &admitted].map(probe::ask))?;
     ensure!(matches!(answers, [Err(_), Ok(_)]), "{answers:?}");
     Ok(())
 }

@@ -2,6 +2,7 @@
 //!
 //! * of a UDP sender without pauses, whose task is gone, or which began before the port was published;
 //! * of unanswered connections to a task that has gone without a drain, or whose node has died;
+//! * of a container's UDP sender that began while the firewall was flushed, and so is not masqueraded;
 //! * of callers that a task no longer accepts;
 //! * of clients that a published port no longer admits. Its rule stops their packets, but the entry would still translate them
 //!   once the firewall is flushed.
@@ -13,7 +14,7 @@ use std::{
 
 use gossip::{EndpointRecord, EndpointState, PeerView};
 use ipnet::IpNet;
-use kernel::{ConntrackFilter, IpFamily, Ns, Step};
+use kernel::{ConntrackFilter, Family, IpFamily, Ns, Observed, Step};
 use proto::model::{
     NetworkId, Port, Protocol, WorkloadId,
     policy::{Clients, PolicyMode, PortRange, Ports},
@@ -23,7 +24,7 @@ use crate::{
     desired::{
         Admission, CallerRules, Callers, KnownCallers, MeshPorts, NodeDesired, RestrictedPort, Translation,
     },
-    plan::balancer,
+    plan::{Plan, balancer},
 };
 
 const TCP: u8 = 6;
@@ -266,6 +267,36 @@ impl Vacant {
         };
         namespaces.into_iter().filter_map(step).collect()
     }
+}
+
+/// Deletes the containers' unanswered UDP flows, if the plan restores a table that masquerades. Without it they have left with
+/// the container's own address, and a sender without pauses would keep that for ever.
+pub(super) fn begun_without_masquerade(
+    desired: &NodeDesired,
+    observed: &Observed,
+    plan: &Plan,
+) -> Option<Step> {
+    let (names, host) = (&desired.names, observed.ns(&Ns::Host)?);
+    let restores = |step: &Step| {
+        let Step::ApplyRuleset { ns: Ns::Host, ruleset } = step else { return false };
+        let masquerades = [&names.gateway_table, &names.bridge_table].contains(&&ruleset.table);
+        masquerades && host.tables.get(&(Family::Inet, ruleset.table.clone())).is_none_or(|seen| seen.altered)
+    };
+    if !plan.steps().any(restores) {
+        return None;
+    }
+    let subnets: Vec<_> = desired.routed_subnets().collect();
+    let interfaces = desired.sandboxes.values().flat_map(|s| s.interfaces.iter().chain(&s.gateway));
+    let addrs = interfaces.flat_map(|interface| &interface.addrs).map(|own| own.addr);
+    let from = |addr| ConntrackFilter {
+        proto: Some(UDP),
+        orig_src: Some(addr),
+        unanswered: true,
+        ..ConntrackFilter::family(IpFamily::of(addr))
+    };
+    let filters: Vec<_> =
+        addrs.filter(|addr| subnets.iter().any(|subnet| subnet.contains(addr))).map(from).collect();
+    (!filters.is_empty()).then_some(Step::FlushConntrack { ns: Ns::Host, filters })
 }
 
 /// Deletes entries of connections to an address that it has not answered.

@@ -190,13 +190,16 @@ impl State {
         focus: &Focus,
         may_remove: bool,
     ) -> u64 {
-        let plan = plan::plan(desired, observed, &self.known, focus);
+        let mut plan = plan::plan(desired, observed, &self.known, focus);
         if may_remove {
             self.surplus = Surplus::default();
-            return self.execute(plan);
+        } else {
+            plan = plan.without_removals(observed, &mut self.surplus);
         }
-        let plan = plan.without_removals(observed, &mut self.surplus);
-        self.execute(plan)
+        let untranslated = flows::begun_without_masquerade(desired, observed, &plan);
+        let done = self.execute(plan);
+        self.forget_flows(untranslated.as_slice());
+        done
     }
 
     /// Forgets tables and failures of what is no longer desired.
