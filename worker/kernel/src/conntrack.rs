@@ -154,11 +154,20 @@ fn is_empty(ns: &Namespace) -> Result<bool, Cause> {
 /// Lets the kernel delete all matching connections; false if it cannot match them. By IPv6 address, it deletes exactly
 /// those that do *not* match (`ctnetlink_filter_match_tuple`; seen on 6.18).
 fn flush_by_kernel(ns: &Namespace, filter: &ConntrackFilter) -> Result<bool, Cause> {
-    let ConntrackFilter { family, proto, orig_src, reply_src, ports_here, unanswered, closed_to, .. } =
-        *filter;
+    let ConntrackFilter {
+        family,
+        proto,
+        orig_src,
+        reply_src,
+        ports_here,
+        unanswered,
+        closed_to,
+        orig_dst,
+        ref except_from,
+    } = *filter;
     let has_addr = orig_src.is_some() || reply_src.is_some();
-    let names_destination = closed_to.is_some() || ports_here.is_some() || filter.orig_dst.is_some();
-    if unanswered || names_destination || filter.except_from.is_some() || family == IpFamily::V6 && has_addr {
+    let names_destination = closed_to.is_some() || ports_here.is_some() || orig_dst.is_some();
+    if unanswered || names_destination || except_from.is_some() || family == IpFamily::V6 && has_addr {
         return Ok(false);
     }
     // The kernel respects the family only in messages with a version above 0.

@@ -317,7 +317,7 @@ pub struct ConntrackFilter {
     pub proto: Option<u8>,
     /// Source address of the first packet.
     pub orig_src: Option<IpAddr>,
-    /// Only connections from other machines than these, and than the namespace itself.
+    /// Leaves out connections from these subnets, and from the namespace's own addresses.
     pub except_from: Option<Clients>,
     /// Destination address of the first packet, before translation.
     pub orig_dst: Option<IpAddr>,
