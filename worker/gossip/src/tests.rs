@@ -39,6 +39,11 @@ pub(crate) fn quick() -> Timing {
     }
 }
 
+/// No pull without a reason.
+fn without_samples() -> Timing {
+    Timing { round: Duration::from_secs(600), ..Timing::default() }
+}
+
 async fn node_at(
     name: &str,
     addr: SocketAddr,
@@ -402,9 +407,7 @@ impl Swarm {
         for (id, addr) in members {
             let wire = Arc::new(Lossy { udp: wire::Udp::bind(addr).unwrap(), percent: loss.into() });
             let (keys, ring) = watch::channel(keys(&[(1, 1)]));
-            // No pull without a reason.
-            let timing = Timing { round: Duration::from_secs(600), ..Timing::default() };
-            let config = GossipConfig { level, ..config(id.as_str(), addr, 1, &[], timing) };
+            let config = GossipConfig { level, ..config(id.as_str(), addr, 1, &[], without_samples()) };
             let node = TestNode { id, gossip: Gossip::start_on(wire.clone(), config, ring), keys };
             node.gossip.set_roster(Some(roster.clone()));
             node.gossip.join(net());
@@ -474,6 +477,35 @@ async fn returning_node_is_not_alive_with_the_fact_that_it_had_before() {
     set_loss(0);
     let view = until(watcher, "the return", |v| v.is_alive(&away.id)).await;
     assert_eq!(view.nodes[&away.id].zone, "moved");
+}
+
+#[tokio::test]
+async fn restored_manager_hears_of_a_node_that_only_a_worker_knows() {
+    let start = async |name, seeds: &[SocketAddr]| {
+        node_with(name, free_addr(), 1, seeds, keys(&[(1, 1)]), without_samples()).await
+    };
+    let roster = |epoch, nodes: [&TestNode; 2]| {
+        let members = nodes.map(|node| (node.id.clone(), node.gossip.local_addr()));
+        Some(Roster {
+            as_of: Fence { epoch, generation: 0 },
+            members: Arc::new(members.into()),
+            ..Roster::default()
+        })
+    };
+    // The late node and the manager get their rosters when they know the worker. A stranger would make them pull all its facts.
+    let worker = start("worker", &[]).await;
+    let late = start("late", &[worker.gossip.local_addr()]).await;
+    until(&late, "the worker", |v| v.nodes.contains_key(&worker.id)).await;
+    late.gossip.set_roster(roster(0, [&worker, &late]));
+    until(&worker, "the old epoch", |v| v.nodes.get(&late.id).is_some_and(|fact| fact.epoch == Some(0)))
+        .await;
+
+    let manager = start("manager", &[]).await;
+    worker.gossip.set_roster(roster(1, [&worker, &manager]));
+    worker.gossip.set_seeds(vec![manager.gossip.local_addr()]);
+    until(&manager, "the worker", |v| v.nodes.contains_key(&worker.id)).await;
+    manager.gossip.set_roster(roster(1, [&worker, &manager]));
+    until(&manager, "the late node", |v| v.foreign.contains_key(&late.id)).await;
 }
 
 #[tokio::test]

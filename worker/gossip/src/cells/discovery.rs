@@ -10,14 +10,15 @@ use proto::model::NodeId;
 use rand::seq::IteratorRandom;
 
 use super::{
-    Cells, own_scopes, pace,
+    Cells, Message, own_scopes, pace,
     pulls::Urgency,
     repair::Source,
+    send,
     shard::{CELLS, Scope, Shard},
     shared_scopes,
 };
 use crate::{
-    control::{Control, UNNUMBERED},
+    control::{Control, Summary, UNNUMBERED},
     protocol::Protocol,
     state::State,
     transport::Origin,
@@ -124,6 +125,26 @@ impl Cells {
                 self.want_shard(state, shard, &origin.node, origin.addr);
             }
         }
+    }
+
+    /// A restored manager does not know the nodes that have joined after its backup, so it cannot tell them of the restore until they
+    /// probe it. The seeds begin with the managers.
+    pub(super) async fn refer_to_manager(&mut self, state: &State, origin: &Origin, summary: Summary) {
+        let Some(roster) = state.peers.roster() else { return };
+        if summary.epoch >= roster.as_of.epoch || roster.members.contains_key(&origin.node) {
+            return;
+        }
+        let live_at =
+            |addr: &SocketAddr| state.peers.others().find(|fact| fact.alive && fact.gossip_addr == *addr);
+        if let Some(manager) = state.config.seeds.iter().find_map(live_at) {
+            self.send_fact(state, &manager.node, origin.addr).await;
+        }
+    }
+
+    /// Sends it once, and awaits no acknowledgement.
+    pub(super) async fn send_fact(&mut self, state: &State, owner: &NodeId, to: SocketAddr) {
+        let deltas = self.store.delta(&Scope::Cluster, owner, 0).await.into_iter().collect();
+        send(state, to, &Message::Push { deltas, onward: Vec::new() }).await;
     }
 
     pub(super) fn look_again(&mut self, state: &State) {

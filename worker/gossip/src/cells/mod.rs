@@ -234,8 +234,7 @@ impl Protocol for Cells {
     async fn answer_removed(&mut self, state: &mut State, incoming: &Incoming) {
         let summary = serde_json::from_slice(&incoming.bytes).ok().and_then(|probe: Control| probe.summary());
         if summary.is_some_and(|theirs| Some(theirs.epoch) < state.fact.epoch) {
-            let deltas = self.store.delta(&Scope::Cluster, state.me(), 0).await.into_iter().collect();
-            send(state, incoming.origin.addr, &Message::Push { deltas, onward: Vec::new() }).await;
+            self.send_fact(state, state.me(), incoming.origin.addr).await;
         }
     }
 
@@ -260,6 +259,7 @@ impl Protocol for Cells {
         if let Some(summary) = probe.summary() {
             self.forgotten.remove(&origin.node);
             self.compare(state, origin, summary).await;
+            self.refer_to_manager(state, origin, summary).await;
         }
     }
 
