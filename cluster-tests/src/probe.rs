@@ -1,7 +1,7 @@
 //! Connections from inside a namespace, without starting a process for each.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io::{BufRead, BufReader, Read, Write},
     net::{IpAddr, SocketAddr, TcpStream, UdpSocket},
     path::{Path, PathBuf},
@@ -239,6 +239,7 @@ pub fn udp_many(ns: &Path, addr: SocketAddr, n: usize) -> Result<Tally> {
 pub struct Load {
     stop: Arc<AtomicBool>,
     done: Arc<AtomicU64>,
+    tasks: Arc<Mutex<BTreeSet<String>>>,
     failures: Arc<Mutex<Vec<String>>>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -248,6 +249,8 @@ pub struct Load {
 pub struct Report {
     /// Requests answered.
     pub done: u64,
+    /// The host names of the tasks that have answered.
+    pub tasks: BTreeSet<String>,
     /// Failed requests, with the time since the start and the target.
     pub failures: Vec<String>,
 }
@@ -259,6 +262,7 @@ impl Load {
         let load = Self {
             stop: Arc::default(),
             done: Arc::default(),
+            tasks: Arc::default(),
             failures: Arc::default(),
             threads: Vec::new(),
         };
@@ -269,13 +273,17 @@ impl Load {
             let keep = n < keep_alive;
             let pause = if keep { Duration::from_millis(20) } else { every };
             let (stop, done, failures) = (load.stop.clone(), load.done.clone(), load.failures.clone());
+            let tasks = load.tasks.clone();
             let ns = ns.clone();
             threads.push(std::thread::spawn(move || {
                 let result = enter(&ns, || {
                     let mut connection = None;
                     while !stop.load(Ordering::Relaxed) {
                         match one(&mut connection, target, keep) {
-                            Ok(()) => drop(done.fetch_add(1, Ordering::Relaxed)),
+                            Ok(answer) => {
+                                tasks.lock().insert(answer.task);
+                                done.fetch_add(1, Ordering::Relaxed);
+                            }
                             Err(error) => {
                                 connection = None;
                                 note(
@@ -316,7 +324,8 @@ impl Load {
             let _ = thread.join();
         }
         let failures = self.failures.lock().clone();
-        Report { done: self.done.load(Ordering::Relaxed), failures }
+        let tasks = self.tasks.lock().clone();
+        Report { done: self.done.load(Ordering::Relaxed), tasks, failures }
     }
 }
 
@@ -324,15 +333,15 @@ fn note(failures: &Mutex<Vec<String>>, text: String) {
     failures.lock().push(text);
 }
 
-fn one(connection: &mut Option<Http>, target: SocketAddr, keep: bool) -> Result<()> {
+fn one(connection: &mut Option<Http>, target: SocketAddr, keep: bool) -> Result<Answer> {
     let mut http = match connection.take() {
         Some(http) => http,
         None => Http::connect(target)?,
     };
     let (body, kept) = http.get("/", keep)?;
-    Answer::parse(&body)?;
+    let answer = Answer::parse(&body)?;
     if kept {
         *connection = Some(http);
     }
-    Ok(())
+    Ok(answer)
 }

@@ -305,6 +305,8 @@ fn restore_adopts_or_removes_what_is_newer_than_the_backup() -> Result<()> {
     let printed = doctor::finds_among_others(&old, "stale-epoch", &["rnctl swarm follow"])?;
     ensure!(!printed.contains("-blocked"), "{printed}");
     let report = load.stop();
+    // Connections to the old manager's task would be cut as soon as the two swarms part.
+    ensure!(report.tasks.len() == 2, "{:?} have answered", report.tasks);
     ensure!(report.failures.is_empty(), "{:#?}", &report.failures[..report.failures.len().min(5)]);
     Ok(())
 }

@@ -5,7 +5,7 @@
 
 use std::cmp::Ordering;
 
-use super::record::NodeFact;
+use super::{record::NodeFact, roster::Roster};
 
 impl NodeFact {
     /// Whether this node's epoch began before that of `other`.
@@ -16,6 +16,12 @@ impl NodeFact {
 
 fn compare(one: &NodeFact, other: &NodeFact) -> Option<Ordering> {
     Some(one.epoch?.cmp(&other.epoch?))
+}
+
+/// Whether the managers have replaced the tasks of a node that has not followed them. If it has just come back, it may be with its old
+/// managers, and connections to it would be cut as soon as it finds that out.
+pub(super) fn is_orphaned(fact: &NodeFact, roster: &Roster) -> bool {
+    fact.epoch.is_some_and(|epoch| epoch < roster.as_of.epoch) && roster.down.contains(&fact.node)
 }
 
 /// Whether `other` belongs to another swarm than `own`. A node of an earlier epoch that is no member has joined after the backup,

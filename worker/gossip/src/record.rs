@@ -154,6 +154,9 @@ pub struct NodeFact {
     /// Whether it counts as alive. Determined by the receiver, never sent.
     #[serde(skip, default = "yes")]
     pub alive: bool,
+    /// It has not followed a restore, and the new managers call it down. Determined by the receiver, never sent.
+    #[serde(skip)]
+    pub orphaned: bool,
 }
 
 impl NodeFact {
@@ -180,6 +183,7 @@ impl NodeFact {
             superseded: false,
             left: false,
             alive: true,
+            orphaned: false,
         }
     }
 }

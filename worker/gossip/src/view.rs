@@ -38,6 +38,11 @@ impl PeerView {
         self.nodes.get(node).is_none_or(|fact| fact.alive)
     }
 
+    /// Whether the node is alive and not [orphaned](NodeFact::orphaned).
+    pub fn is_reliable(&self, node: &NodeId) -> bool {
+        self.nodes.get(node).is_none_or(|fact| fact.alive && !fact.orphaned)
+    }
+
     /// The claims to a floating address, also those of dead nodes.
     pub fn claims(&self, addr: IpAddr) -> impl Iterator<Item = (&NodeFact, &AddressClaim)> {
         self.nodes.values().filter_map(move |node| Some((&**node, node.claims.get(&addr)?)))

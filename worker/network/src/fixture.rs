@@ -262,6 +262,7 @@ impl World {
             claims: Default::default(),
             left: false,
             alive: true,
+            orphaned: false,
         };
         self.view.nodes.insert(id(name), Arc::new(fact));
     }

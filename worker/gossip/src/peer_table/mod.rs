@@ -241,7 +241,7 @@ impl PeerTable {
         }
         match (&before, &self.roster) {
             (None, None) => {}
-            (Some(old), Some(new)) if old.as_of <= new.as_of => {
+            (Some(old), Some(new)) if old.as_of.epoch == new.as_of.epoch && old.as_of <= new.as_of => {
                 let changes =
                     self.joined.iter().flat_map(|id| persistent::changes(old.holders(id), new.holders(id)));
                 let holders = changes.flat_map(|change| change.values()).map(|holder| &holder.node);
@@ -254,8 +254,8 @@ impl PeerTable {
         }
         // Most rosters confirm what gossip has said already, and a new view would cost the data plane a pass.
         let view = self.view();
-        let differs =
-            |id: &&NetworkId| view.down != earlier.down || view.endpoints.on(id) != earlier.endpoints.on(id);
+        let nodes_differ = view.down != earlier.down || view.nodes != earlier.nodes;
+        let differs = |id: &&NetworkId| nodes_differ || view.endpoints.on(id) != earlier.endpoints.on(id);
         for network in self.joined.iter().filter(differs).cloned().collect::<Vec<_>>() {
             self.touch(&network);
         }

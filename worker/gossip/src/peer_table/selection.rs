@@ -10,7 +10,7 @@ use std::{
 use proto::model::{NetworkId, NodeId};
 
 use super::PeerTable;
-use crate::{EndpointRecord, GOSSIP_PORT, NodeFact, PeerView};
+use crate::{EndpointRecord, GOSSIP_PORT, NodeFact, PeerView, epochs};
 
 type Record = Arc<EndpointRecord>;
 
@@ -152,6 +152,11 @@ impl PeerTable {
             && self.is_down(node)
         {
             Arc::make_mut(fact).alive = false;
+        }
+        if let Some(fact) = fact.as_mut()
+            && self.roster.as_ref().is_some_and(|roster| epochs::is_orphaned(fact, roster))
+        {
+            Arc::make_mut(fact).orphaned = true;
         }
         persistent::assign(&mut view.nodes, node, fact.clone().filter(|_| !peer.is_foreign));
         persistent::assign(&mut view.foreign, node, fact.filter(|_| peer.is_foreign));

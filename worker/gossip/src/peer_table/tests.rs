@@ -220,7 +220,7 @@ fn hear(book: &mut PeerTable, step: u64, (kind, n): (u8, u8)) {
     let (node, task) = (["a", "b", "c"][usize::from(n % 3)], format!("t{}", n / 3 % 4));
     let (id, seq): (NodeId, _) = (node.parse().unwrap(), first_seq(1) + step);
     let addrs = vec![[10, 0, 1, n / 12 % 2].into()];
-    let as_of = Fence { epoch: 0, generation: u64::from(n / 24) };
+    let as_of = Fence { epoch: u64::from(n % 5 == 0), generation: u64::from(n / 24) };
     let record = EndpointRecord { addrs: addrs.clone(), as_of, ..record(node, &task, seq) };
     match kind {
         0..3 => book.put(&id, &net(), &record.task.clone(), Some(Arc::new(record))),
@@ -230,6 +230,7 @@ fn hear(book: &mut PeerTable, step: u64, (kind, n): (u8, u8)) {
             book.fact(NodeFact {
                 networks,
                 left: n > 250,
+                epoch: Some(as_of.epoch),
                 ..fact(node, 1 + u64::from(n > 240), step, n % 2 == 0)
             });
         }

@@ -2,7 +2,7 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use gossip::{EndpointRecord, EndpointState};
+use gossip::{EndpointRecord, EndpointState, PeerView};
 use persistent::OrdMap;
 use proto::model::{Network, NetworkDriver, NodeId, Preference, ServiceId};
 
@@ -54,9 +54,11 @@ impl ReadyTasks {
         let all = view.endpoints.on(&network.id).of_service(service).iter().filter(is_reachable);
         let mut ready: Vec<Backend> =
             all.filter(|task| task.state == EndpointState::Ready).cloned().collect();
-        let is_alive = |task: &Backend| task.node == *me || view.is_alive(&task.node);
-        if ready.iter().any(is_alive) {
-            ready.retain(is_alive);
+        for is_preferred in [PeerView::is_alive, PeerView::is_reliable] {
+            let stays = |task: &Backend| task.node == *me || is_preferred(view, &task.node);
+            if ready.iter().any(stays) {
+                ready.retain(stays);
+            }
         }
         if ready.is_empty() {
             return None;

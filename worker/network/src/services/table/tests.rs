@@ -166,6 +166,17 @@ fn dead_nodes_lose_their_tasks_unless_none_would_be_left() {
     assert_eq!(v4(&table(&w), "tasks.web"), Some(vec!["10.0.1.11".into()]));
 }
 
+#[test]
+fn orphaned_nodes_come_after_the_others_and_before_dead_ones() {
+    let mut w = world();
+    Arc::make_mut(w.view.nodes.get_mut(&id::<NodeId>("b")).unwrap()).orphaned = true;
+    assert_eq!(v4(&table(&w), "tasks.web"), Some(vec!["10.0.1.11".into()]));
+    w.task("web", 1, "a", 11, EndpointState::Draining);
+    w.task("web", 9, "c", 19, EndpointState::Ready);
+    w.set_alive("c", false);
+    assert_eq!(v4(&table(&w), "tasks.web"), Some(vec!["10.0.1.12".into()]));
+}
+
 fn set_aliases(w: &mut World, task: &str, aliases: [&str; 2]) {
     w.edit_endpoints(|record| {
         if record.task.as_str() == task {
