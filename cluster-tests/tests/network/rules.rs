@@ -1,6 +1,11 @@
 //! What rn says about the rules of a border, and their limits. `borders` judges the packets.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::{
+    io::ErrorKind,
+    net::{SocketAddr, UdpSocket},
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+};
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{
@@ -186,6 +191,66 @@ fn rules_that_cannot_hold_are_refused_by_name() -> Result<()> {
     ensure!(scene.rnctl("service ls -q")?.is_empty());
     ensure!(scene.rnctl("ps -aq")?.lines().count() == 1);
     Ok(())
+}
+
+/// Sends to the forbidden port 514 without a pause, until `command` has taken the container's interface. The socket outlives the
+/// container's own processes, as a task does that a node has lost track of.
+fn sends_nothing_during(scene: &Scene, container: &str, command: &str) -> Result<()> {
+    let [forbidden, allowed] = [514, 515].map(|port| SocketAddr::new(outside::address(10, true), port));
+    let bind = |addr| anyhow::Ok(scene.cluster.client.enter(|| UdpSocket::bind(addr))??);
+    let (leaked, arrived) = (bind(forbidden)?, bind(allowed)?);
+    let pid = scene.rnctl(&format!("inspect -f {{{{.State.Pid}}}} {container}"))?;
+    let sender = lan::enter(format!("/proc/{pid}/ns/net").as_ref(), || UdpSocket::bind("0.0.0.0:0"))??;
+    sender.send_to(b"line", allowed)?;
+    arrived.set_read_timeout(Some(wait::SHORT))?;
+    arrived.recv(&mut [0; 8]).context("the allowed datagram")?;
+
+    let is_over = AtomicBool::new(false);
+    let has_no_route = || {
+        let sent = sender.send_to(b"line", forbidden);
+        ensure!(sent.is_err_and(|error| error.kind() == ErrorKind::NetworkUnreachable), "it has a route");
+        Ok(())
+    };
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_over.load(Ordering::Relaxed) {
+                // It fails once the interface is gone.
+                let _ = sender.send_to(b"line", forbidden);
+            }
+        });
+        let ended = scene.rnctl(command).and_then(|_| wait::until(command, wait::LONG, has_no_route));
+        is_over.store(true, Ordering::Relaxed);
+        ended
+    })?;
+    leaked.set_nonblocking(true)?;
+    ensure!(leaked.recv(&mut [0; 8]).is_err(), "a forbidden datagram has arrived during {command}");
+    Ok(())
+}
+
+#[test]
+fn destinations_hold_until_the_interface_is_gone() -> Result<()> {
+    let scene = Scene::new(1)?;
+    let host = scene.cluster.manager();
+    let rule = "--allow-to any:515/udp";
+    scene.rnctl("network create local")?;
+    for name in ["removed", "left"] {
+        scene.create(&format!("{name} {rule}"))?;
+    }
+    for name in ["stopped", "disconnected"] {
+        scene.rnctl(&format!("run -d --name {name} --network local {rule} {IMAGE} rn-testd"))?;
+    }
+
+    sends_nothing_during(&scene, "stopped", "stop stopped")?;
+    sends_nothing_during(&scene, "disconnected", "network disconnect local disconnected")?;
+    // Their ports have the same names as before, and are open again.
+    scene.rnctl("start stopped")?;
+    scene.rnctl("network connect local disconnected")?;
+    for name in ["stopped", "disconnected"] {
+        sends_nothing_during(&scene, name, &format!("rm -f {name}"))?;
+    }
+    sends_nothing_during(&scene, &scene.cluster.container(host, "removed")?, "service rm removed")?;
+    sends_nothing_during(&scene, &scene.cluster.container(host, "left")?, "swarm leave --force")?;
+    wait::until("the tables are gone", wait::SHORT, || host.ns.shell("! nft list tables | grep rn-egress"))
 }
 
 /// The daemon is suspended, so that the flush lasts. Connections that conntrack knows are still translated then.

@@ -14,7 +14,7 @@ use std::{
     sync::Arc,
 };
 
-use kernel::{ConntrackFilter, Family, IpFamily, Kernel, KernelError, Ns, Step};
+use kernel::{ConntrackFilter, Family, IpFamily, Kernel, KernelError, Ns, Scope, Step};
 use parking_lot::Mutex;
 use proto::model::{
     Workload, WorkloadId,
@@ -56,6 +56,8 @@ struct Written {
     /// None if it is not known what the kernel has. Empty if it has no such table.
     tables: Option<Vec<Table>>,
     nodes: BTreeSet<IpAddr>,
+    /// Ports that have had rules and are to be deleted. Their containers may still run, while their addresses go to others.
+    closed_ports: BTreeSet<String>,
 }
 
 /// Shared by the reconciler and the resolver. Whoever needs several locks takes them in the order of these fields.
@@ -72,16 +74,18 @@ impl Egress {
     pub(crate) fn open(kernel: Arc<dyn Kernel>, names: Names, netns_dir: &Path) -> Self {
         let store = Store { dir: netns_dir.with_file_name("egress") };
         let (stored, mut records) = (store.load(), BTreeMap::new());
-        let tables = stored.is_empty().then(Vec::new);
+        let mut closed_ports = store.load_closed_ports();
+        let tables = (stored.is_empty() && closed_ports.is_empty()).then(Vec::new);
         for (workload, (rules, answers)) in stored {
             if kernel::netns::exists(&netns_dir.join(workload.as_str())) {
                 let record = Record { rules, answers, is_inherited: true, ..Record::default() };
                 records.insert(workload, Arc::new(Mutex::new(record)));
             } else {
+                closed_ports.extend(rules.ports());
                 store.remove(&workload);
             }
         }
-        let written = Mutex::new(Written { tables, nodes: BTreeSet::new() });
+        let written = Mutex::new(Written { tables, nodes: BTreeSet::new(), closed_ports });
         Self { written, records: Mutex::new(records), kernel, names, store }
     }
 
@@ -101,7 +105,7 @@ impl Egress {
         knows_all: bool,
     ) -> Result<(), KernelError> {
         let mut written = self.written.lock();
-        let mut is_outdated = self.forget_gone(desired, knows_all) || written.tables.is_none();
+        let mut is_outdated = self.forget_gone(&mut written, desired, knows_all) || written.tables.is_none();
         let (mut holders, mut resourced) = (BTreeMap::new(), BTreeSet::new());
         let mut holder = |addr: IpAddr| {
             *holders.entry(addr).or_insert_with(|| rules::holder(addr, swarm?, desired.mesh.as_ref()?))
@@ -112,8 +116,14 @@ impl Egress {
             let mut record = record.lock();
             record.is_inherited = false;
             let Some(policy) = local.policies.get(id) else { continue };
-            let attachments = earlier.sandboxes.get(id).into_iter().chain([sandbox]).flat_map(attachments);
-            let rules = record.rules.following(policy, attachments, &mut holder);
+            let rules = record.rules.following(policy, attachments(sandbox), &mut holder);
+            if rules != record.rules || !written.closed_ports.is_empty() {
+                let mut closed = &written.closed_ports | &record.rules.ports();
+                for attachment in attachments(sandbox) {
+                    closed.remove(&attachment.port);
+                }
+                is_outdated |= self.set_closed_ports(&mut written, closed);
+            }
             record.policy = Some(Arc::clone(policy));
             if rules != record.rules {
                 // A new container has no connections, and looking for them takes milliseconds.
@@ -138,8 +148,32 @@ impl Egress {
         outcome
     }
 
+    /// Takes the closed ports that no longer exist out of the tables.
+    pub(crate) fn forget_deleted_ports(&self) -> Result<(), KernelError> {
+        let mut written = self.written.lock();
+        if written.closed_ports.is_empty() {
+            return Ok(());
+        }
+        let mut closed = written.closed_ports.clone();
+        let seen = self.kernel.observe(&Scope::links(closed.iter().cloned()))?;
+        closed.retain(|port| seen.link(&Ns::Host, port).is_some());
+        if self.set_closed_ports(&mut written, closed) { self.write(&mut written) } else { Ok(()) }
+    }
+
+    /// Returns whether they have changed.
+    fn set_closed_ports(&self, written: &mut Written, ports: BTreeSet<String>) -> bool {
+        if ports == written.closed_ports {
+            return false;
+        }
+        if let Err(error) = self.store.save_closed_ports(&ports) {
+            tracing::warn!(%error, "cannot store the ports of removed containers; a restart opens them until they are deleted");
+        }
+        written.closed_ports = ports;
+        true
+    }
+
     /// Returns whether any of them had rules.
-    fn forget_gone(&self, desired: &NodeDesired, knows_all: bool) -> bool {
+    fn forget_gone(&self, written: &mut Written, desired: &NodeDesired, knows_all: bool) -> bool {
         let mut records = self.records.lock();
         let is_gone = |id: &WorkloadId, record: &mut SharedRecord| {
             !desired.sandboxes.contains_key(id) && (knows_all || !record.lock().is_inherited)
@@ -147,7 +181,9 @@ impl Egress {
         let mut had_rules = false;
         for (id, record) in records.extract_if(.., is_gone) {
             // A question that is still on its way must not leave an element for the address's next owner.
-            if !std::mem::take(&mut record.lock().rules).is_empty() {
+            let rules = std::mem::take(&mut record.lock().rules);
+            if !rules.is_empty() {
+                self.set_closed_ports(written, &written.closed_ports | &rules.ports());
                 self.store.remove(&id);
                 had_rules = true;
             }
@@ -178,7 +214,9 @@ impl Egress {
     }
 
     fn write(&self, written: &mut Written) -> Result<(), KernelError> {
-        let (mut all, mut is_needed) = (Tables::new(), false);
+        let mut all = Tables::new();
+        written.closed_ports.iter().for_each(|port| all.close(port));
+        let mut is_needed = !written.closed_ports.is_empty();
         let records = Vec::from_iter(self.records.lock().values().cloned());
         for record in records.iter().map(|record| record.lock()).filter(|record| !record.rules.is_empty()) {
             all.add(&record.rules, &record.answers);

@@ -119,6 +119,10 @@ impl EgressRules {
         self.attachments.iter().map(|attachment| attachment.addr)
     }
 
+    pub fn ports(&self) -> BTreeSet<String> {
+        self.attachments.iter().map(|attachment| attachment.port.clone()).collect()
+    }
+
     /// The source with which connections from one of its addresses leave this node, and where they go.
     pub fn source(&self, own: IpAddr) -> Option<(IpAddr, Holder)> {
         let (addr, holder) = self.exits.iter().find(|(addr, _)| addr.is_ipv4() == own.is_ipv4())?;

@@ -86,9 +86,15 @@ impl Tables {
         }
     }
 
+    /// Lets a port send nothing, except from the addresses of a container that is added with it.
+    pub fn close(&mut self, port: &str) {
+        let element = Element::key([Part::IfName(port.to_owned())]);
+        self.bridge.entry("ports".to_owned()).or_default().insert(element);
+    }
+
     fn attach(&mut self, Attachment { port, addr, neighbours, .. }: &Attachment) {
+        self.close(port);
         let port = || Part::IfName(port.clone());
-        self.bridge.entry("ports".to_owned()).or_default().insert(Element::key([port()]));
         put(&mut self.bridge, "own", *addr, Element::key([port(), Part::from(*addr)]));
         for subnet in neighbours {
             let entry = Entry { own: Some(*addr), peer: *subnet, ports: Ports::All };
