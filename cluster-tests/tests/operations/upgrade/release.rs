@@ -46,6 +46,11 @@ impl Release {
         Duration::from_secs(if self.commit == "340869f3" { 5 } else { 0 })
     }
 
+    /// Whether it can replace the bridges' table of a later version. Otherwise the manual says to delete that.
+    pub fn replaces_bridge_table(self) -> bool {
+        self.commit != "340869f3"
+    }
+
     /// What a host of this version shows of these objects, as far as later versions have to show it too.
     pub fn shown(self, host: &Host, objects: Vec<&str>) -> Result<Shown> {
         let shown = shown::inspect(host, objects)?;

@@ -28,6 +28,8 @@ pub struct Released {
 
 /// The hosts with containers by hand: a manager and the worker.
 pub const BY_HAND: [usize; 2] = [0, 3];
+/// Each of them publishes it for a container on a local bridge.
+pub const BRIDGED_PORT: u16 = 9081;
 
 /// The service that is updated again and again.
 pub const MOVING: &str = "moving";
@@ -135,7 +137,7 @@ impl Released {
             if release.format > 1 {
                 rnctl(host, "network create --subnet 10.8.0.0/24 --label e=f lan")?;
                 rnctl(host, "volume create --label g=h second")?;
-                let bridged = format!("{run} bridged --network lan -p 9081:80 -v second:/named");
+                let bridged = format!("{run} bridged --network lan -p {BRIDGED_PORT}:80 -v second:/named");
                 rnctl_with(host, &format!("{bridged} {IMAGE} sh -c"), &format!("{MARK}; exec rn-testd"))?;
             }
         }
@@ -159,7 +161,7 @@ impl Released {
 
     /// The ports of containers by hand.
     pub fn host_ports(&self) -> &'static [u16] {
-        if self.release.format > 1 { &[9080, 9081] } else { &[9080] }
+        if self.release.format > 1 { &[9080, BRIDGED_PORT] } else { &[9080] }
     }
 
     /// What each host of [`BY_HAND`] shows of what is stored; the manager also of the swarm.

@@ -14,7 +14,7 @@ use nix::sys::signal::Signal;
 use super::{
     release::Release,
     shown::{self, Shown},
-    stock::{BY_HAND, MOVING, Released, rnctl},
+    stock::{BRIDGED_PORT, BY_HAND, MOVING, Released, rnctl},
 };
 
 /// The order in which hosts change their version: a manager, the worker, the other managers.
@@ -97,7 +97,11 @@ impl Journey {
             println!("{:.1?}: {MOVING} is updated", load.elapsed());
             self.update()
         });
-        let report = load.stop()?;
+        let mut report = load.stop()?;
+        if self.deletes_bridge_table(to) {
+            // The bridges' ports are closed until the daemon has written the table again. `settle` has seen it do so.
+            report.failures.retain(|failure| failure.target.port() != BRIDGED_PORT);
+        }
         if !report.failures.is_empty() {
             self.faults.push(format!("to {to:?}: {}", http_load::describe(&report.failures)));
         }
@@ -130,6 +134,7 @@ impl Journey {
 
     fn replace(&mut self, k: usize, to: Version) -> Result<()> {
         let programs = self.swarm.release.programs()?;
+        let deletes_table = self.deletes_bridge_table(to) && BY_HAND.contains(&k);
         let host = &mut self.swarm.cluster.hosts[k];
         host.stop(Signal::SIGTERM)?;
         host.release = (to == Version::Released).then_some(programs);
@@ -137,11 +142,18 @@ impl Journey {
         if to == Version::ThisBuild && self.leader == Version::ThisBuild {
             host.flags.push(LARGE_CLUSTER.into());
         }
+        if deletes_table {
+            run(host.ns.command("nft").args(["delete", "table", "inet", "rn-bridge"]))?;
+        }
         host.start()?;
         if k < MANAGERS {
             self.swarm.cluster.ask(k);
         }
         self.swarm.settle()
+    }
+
+    fn deletes_bridge_table(&self, to: Version) -> bool {
+        to == Version::Released && !self.swarm.release.replaces_bridge_table()
     }
 
     fn version(&self, k: usize) -> Version {
