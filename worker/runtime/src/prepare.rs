@@ -363,18 +363,19 @@ pub fn load_oci(dir: &Path) -> Result<Option<Spec>> {
 /// How long a shim may take to clean up, which is a matter of milliseconds where the machine has time for it.
 const SHIM_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Waits until a container's shim has gone, but not for ever: it removes its run directory last of all. Blocks.
-pub fn await_shim(run_dir: &Path) {
+/// Waits until a container's shim has gone, but not for ever: it removes its run directory last of all. Returns whether it has.
+/// Blocks.
+pub fn await_shim(run_dir: &Path) -> bool {
     let deadline = Instant::now() + SHIM_EXIT_TIMEOUT;
     while run_dir.exists() && Instant::now() < deadline {
         std::thread::sleep(Duration::from_micros(200));
     }
+    !run_dir.exists()
 }
 
 /// Prepares the directory of an ended container for another run. Its files and log are kept. Blocks.
 fn clear(shim_config: &ShimConfig, id: &str) -> Result<()> {
     let dir = shim_config.dir(id);
-    await_shim(&shim_config.run_dir(id));
     let gone = |path: &Path, result: std::io::Result<()>| match result {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(RuntimeError::io("remove", path)(e)),
         _ => Ok(()),

@@ -67,6 +67,7 @@ impl ShimRuntime {
     /// Writes the container's directory and lets a shim create it. After an error none of its processes is left.
     async fn launch(&self, mut config: NewContainer, image: Image, created_at: Option<u64>) -> Result<Entry> {
         let (dir, run_dir) = (self.config.dir(config.id.as_str()), self.config.run_dir(config.id.as_str()));
+        self.await_clean_up(&config.id).await?;
         let discarded = discard_unsupported(&mut config.limits, &mut config.spec.machine.shares);
         for warning in discarded.into_iter().chain(limit_to_own_privileges(&mut config.spec)) {
             tracing::warn!(container = %config.name, "{warning}");

@@ -388,13 +388,22 @@ impl ShimRuntime {
         Ok(())
     }
 
+    /// Waits until the shim of an ended container has cleaned up. If it was killed after it had written the exit status, that is
+    /// done in its place.
+    async fn await_clean_up(&self, id: &ContainerId) -> Result<()> {
+        let run_dir = self.config.run_dir(id.as_str());
+        let is_clean = !run_dir.exists() || spawn_blocking(move || prepare::await_shim(&run_dir)).await?;
+        if !is_clean {
+            self.shim.reap(&self.config.dir(id.as_str())).await;
+        }
+        Ok(())
+    }
+
     /// Removes what is left of a container that has ended, except its volumes and the lines that its log server has yet to get.
     async fn discard(&self, id: &ContainerId) -> Result<()> {
-        let (config, name) = (Arc::clone(&self.config), id.to_string());
-        let run_dir = config.run_dir(&name);
-        // Wait for the shim, which removes its own directory last.
-        spawn_blocking(move || prepare::await_shim(&run_dir)).await?;
+        self.await_clean_up(id).await?;
         if !self.forwarding.finish(id).await {
+            let (config, name) = (Arc::clone(&self.config), id.to_string());
             spawn_blocking(move || prepare::discard(&config, &name)).await?;
         }
         let entry = self.table.lock().containers.remove(id);

@@ -199,6 +199,24 @@ async fn a_container_whose_shim_is_killed_before_its_start_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_shim_that_is_killed_after_the_exit_status_leaves_nothing() {
+    if skip() {
+        return;
+    }
+    let lab = Lab::new().await;
+    let id = lab.run(lab.sh("sleep 1000")).await;
+    let dir = lab.config.data_root.join("containers").join(id.as_str());
+    // With an exit status, nobody takes the shim for lost.
+    let status = shim_wire::ExitStatus { code: 4, ..Default::default() };
+    let text = serde_json::to_vec(&status).unwrap();
+    durable::save(&dir.join(shim_wire::EXIT_FILE), &text, durable::PUBLIC).unwrap();
+    kill(shim_of(dir.to_str().unwrap()), Signal::SIGKILL).unwrap();
+    assert_eq!(lab.runtime.wait(&id).await.unwrap().code, 4);
+    lab.runtime.delete(&id, false).await.unwrap();
+    assert_eq!(lab.leftovers(), Vec::<String>::new());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_container_that_no_daemon_waits_for_is_not_created() {
     if skip() {
         return;
