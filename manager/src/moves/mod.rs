@@ -89,7 +89,7 @@ fn decide(state: &State, moving: &VolumeMove, now: Timestamp) -> Decision {
     // The claims pass to the target at the end, and only hold for volumes that it has reported.
     let is_listed = moving.scope.volumes.iter().all(|name| has(to, name));
     if moving.phase == Finishing && is_confirmed && is_listed && obstacles::absence(to).is_none() {
-        return enter(Switching);
+        return obstacles::lingering_task(state, moving).map_or_else(|| enter(Switching), Decision::Wait);
     }
     let Some(from) = state.nodes.get(&moving.from) else {
         return abort("its source was removed from the swarm".into());

@@ -96,6 +96,16 @@ pub fn delay(state: &State, from: &Node, scope: &MoveScope) -> Option<String> {
         .or_else(|| updating(state, from, scope).next().map(|slot| format!("{slot} is being updated")))
 }
 
+/// What a move waits for before the volumes lose their names on the source: a task that is still being prepared there would create
+/// them anew, empty. A source that is down cannot say that its tasks have ended, and its seals stay until it is back.
+pub fn lingering_task(state: &State, moving: &VolumeMove) -> Option<String> {
+    let from = state.nodes.get(&moving.from).filter(|from| absence(from).is_none())?;
+    let is_at_work = |task: &Task| (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
+    let uses_them = |task: &Task| names(task, state).iter().any(|name| moving.scope.volumes.contains(name));
+    let task = state.tasks_by_node(&from.id).find(|task| is_at_work(task) && uses_them(task))?;
+    Some(format!("{} is stopping on {}", MovingSlot::of(task), label(from)))
+}
+
 /// Why a task that was to take over has ended.
 pub fn failed_successor(state: &State, moving: &VolumeMove) -> Option<String> {
     moving.scope.slots.iter().find_map(|slot| {

@@ -239,6 +239,29 @@ fn slot_that_need_not_follow_may_run_on_the_target_of_a_cancelled_move() {
 }
 
 #[test]
+fn move_waits_for_a_task_that_the_source_is_preparing() {
+    let mut world = World::new(&["n1", "n2"]);
+    let db = world.run_on_n1("db", &["data"], follows);
+    let mut late = proto::model::Task::clone(&world.newest(&db));
+    world.begin("data", "n2");
+    world.run_to(Some(Finishing));
+    world.run();
+    late.id = proto::model::TaskId::random();
+    late.allocation = None;
+    late.desired = TaskState::Shutdown;
+    late.status.state = TaskState::Preparing;
+    world.state.put(late);
+    world.work(MoveSide::Source);
+    world.work(MoveSide::Target);
+    assert_eq!(
+        moves::waits_for(&world.state, &world.latest(), world.now).as_deref(),
+        Some("db.1 is stopping on n1")
+    );
+    world.run_to(None);
+    assert_eq!(world.places(&db), ["n2"]);
+}
+
+#[test]
 fn move_that_is_decided_cannot_be_cancelled() {
     let mut world = World::new(&["n1", "n2"]);
     world.run_on_n1("db", &["data"], follows);
