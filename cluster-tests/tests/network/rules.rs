@@ -193,38 +193,87 @@ fn rules_that_cannot_hold_are_refused_by_name() -> Result<()> {
     Ok(())
 }
 
-/// Sends to the forbidden port 514 without a pause, until `command` has taken the container's interface. The socket outlives the
-/// container's own processes, as a task does that a node has lost track of.
-fn sends_nothing_during(scene: &Scene, container: &str, command: &str) -> Result<()> {
-    let [forbidden, allowed] = [514, 515].map(|port| SocketAddr::new(outside::address(10, true), port));
-    let bind = |addr| anyhow::Ok(scene.cluster.client.enter(|| UdpSocket::bind(addr))??);
-    let (leaked, arrived) = (bind(forbidden)?, bind(allowed)?);
-    let pid = scene.rnctl(&format!("inspect -f {{{{.State.Pid}}}} {container}"))?;
-    let sender = lan::enter(format!("/proc/{pid}/ns/net").as_ref(), || UdpSocket::bind("0.0.0.0:0"))??;
-    sender.send_to(b"line", allowed)?;
-    arrived.set_read_timeout(Some(wait::SHORT))?;
-    arrived.recv(&mut [0; 8]).context("the allowed datagram")?;
+/// A socket of a container that may reach the UDP port 515 outside, but not 514. It outlives the container's own processes, as a task
+/// does that a node has lost track of.
+struct Sender {
+    socket: UdpSocket,
+    forbidden: UdpSocket,
+    allowed: UdpSocket,
+}
 
-    let is_over = AtomicBool::new(false);
-    let has_no_route = || {
-        let sent = sender.send_to(b"line", forbidden);
-        ensure!(sent.is_err_and(|error| error.kind() == ErrorKind::NetworkUnreachable), "it has a route");
+impl Sender {
+    fn open(scene: &Scene, container: &str) -> Result<Self> {
+        let bind = |port| scene.cluster.client.enter(|| UdpSocket::bind((outside::address(10, true), port)));
+        let pid = scene.rnctl(&format!("inspect -f {{{{.State.Pid}}}} {container}"))?;
+        let socket = lan::enter(format!("/proc/{pid}/ns/net").as_ref(), || UdpSocket::bind("0.0.0.0:0"))??;
+        let sender = Self { socket, forbidden: bind(514)??, allowed: bind(515)?? };
+        sender.forbidden.set_nonblocking(true)?;
+        sender.allowed.set_nonblocking(true)?;
+        sender.wait_until_open()?;
+        Ok(sender)
+    }
+
+    fn wait_until_open(&self) -> Result<()> {
+        while self.allowed.recv(&mut [0; 8]).is_ok() {}
+        wait::until("the allowed datagram arrives", wait::LONG, || {
+            self.socket.send_to(b"line", self.allowed.local_addr()?)?;
+            self.allowed.recv(&mut [0; 8])?;
+            Ok(())
+        })
+    }
+
+    /// Sends to the forbidden port without a pause.
+    fn leaks_nothing_during(&self, what: &str, work: impl FnOnce() -> Result<()>) -> Result<()> {
+        let forbidden = self.forbidden.local_addr()?;
+        let is_over = AtomicBool::new(false);
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                while !is_over.load(Ordering::Relaxed) {
+                    // It fails once the interface is gone.
+                    let _ = self.socket.send_to(b"line", forbidden);
+                }
+            });
+            let outcome = work();
+            is_over.store(true, Ordering::Relaxed);
+            outcome
+        })?;
+        ensure!(self.forbidden.recv(&mut [0; 8]).is_err(), "a forbidden datagram has arrived during {what}");
         Ok(())
-    };
-    thread::scope(|scope| {
-        scope.spawn(|| {
-            while !is_over.load(Ordering::Relaxed) {
-                // It fails once the interface is gone.
-                let _ = sender.send_to(b"line", forbidden);
-            }
-        });
-        let ended = scene.rnctl(command).and_then(|_| wait::until(command, wait::LONG, has_no_route));
-        is_over.store(true, Ordering::Relaxed);
-        ended
-    })?;
-    leaked.set_nonblocking(true)?;
-    ensure!(leaked.recv(&mut [0; 8]).is_err(), "a forbidden datagram has arrived during {command}");
-    Ok(())
+    }
+}
+
+/// Goes on until `command` has taken the container's interface.
+fn sends_nothing_during(scene: &Scene, container: &str, command: &str) -> Result<()> {
+    let sender = Sender::open(scene, container)?;
+    sender.leaks_nothing_during(command, || {
+        scene.rnctl(command)?;
+        wait::until(command, wait::LONG, || {
+            let sent = sender.socket.send_to(b"line", sender.forbidden.local_addr()?);
+            ensure!(sent.is_err_and(|error| error.kind() == ErrorKind::NetworkUnreachable), "it has a route");
+            Ok(())
+        })
+    })
+}
+
+#[test]
+fn closed_port_opens_only_with_its_destinations() -> Result<()> {
+    let mut scene = Scene::new(1)?;
+    scene.create("web --allow-to any:515/udp")?;
+    let sender = Sender::open(&scene, &scene.cluster.container(scene.cluster.manager(), "web")?)?;
+    let host = &mut scene.cluster.hosts[0];
+    host.stop(Signal::SIGKILL)?;
+    // This is what a daemon leaves that has given up a task, and is killed before it deletes the task's interfaces.
+    let egress = host.exec_root().join("egress");
+    let files = format!("cd {} && grep -oh '\"port\":\"[^\"]*' *.json", egress.display());
+    host.ns.shell(&format!("{files} | cut -d'\"' -f4 >closed-ports && rm *.json *.answers"))?;
+    sender.leaks_nothing_during("the daemon's start", || {
+        host.start()?;
+        wait::until("the port has rules", wait::LONG, || {
+            ensure!(!egress.join("closed-ports").exists(), "it is closed");
+            Ok(())
+        })?;
+        sender.wait_until_open()
+    })
 }
 
 #[test]

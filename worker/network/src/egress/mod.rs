@@ -107,6 +107,7 @@ impl Egress {
         let mut written = self.written.lock();
         let mut is_outdated = self.forget_gone(&mut written, desired, knows_all) || written.tables.is_none();
         let (mut holders, mut resourced) = (BTreeMap::new(), BTreeSet::new());
+        let mut attached = BTreeSet::new();
         let mut holder = |addr: IpAddr| {
             *holders.entry(addr).or_insert_with(|| rules::holder(addr, swarm?, desired.mesh.as_ref()?))
         };
@@ -118,11 +119,11 @@ impl Egress {
             let Some(policy) = local.policies.get(id) else { continue };
             let rules = record.rules.following(policy, attachments(sandbox), &mut holder);
             if rules != record.rules || !written.closed_ports.is_empty() {
-                let mut closed = &written.closed_ports | &record.rules.ports();
-                for attachment in attachments(sandbox) {
-                    closed.remove(&attachment.port);
-                }
+                let ports = BTreeSet::from_iter(attachments(sandbox).map(|attachment| attachment.port));
+                let lost = &record.rules.ports() - &ports;
+                let closed = &written.closed_ports | &lost;
                 is_outdated |= self.set_closed_ports(&mut written, closed);
+                attached.extend(ports);
             }
             record.policy = Some(Arc::clone(policy));
             if rules != record.rules {
@@ -143,9 +144,16 @@ impl Egress {
             written.nodes = nodes;
         }
         let outcome = if is_outdated { self.write(&mut written) } else { Ok(()) };
+        let outcome = outcome.and_then(|()| self.reopen(&mut written, &attached));
         drop(written);
         self.forget_connections(resourced);
         outcome
+    }
+
+    /// Opens closed ports that a container has again. The two tables are not written at once, so its rules must be there already.
+    fn reopen(&self, written: &mut Written, ports: &BTreeSet<String>) -> Result<(), KernelError> {
+        let closed = &written.closed_ports - ports;
+        if self.set_closed_ports(written, closed) { self.write(written) } else { Ok(()) }
     }
 
     /// Takes the closed ports that no longer exist out of the tables.
@@ -214,8 +222,7 @@ impl Egress {
     }
 
     fn write(&self, written: &mut Written) -> Result<(), KernelError> {
-        let mut all = Tables::new();
-        written.closed_ports.iter().for_each(|port| all.close(port));
+        let mut all = Tables::new(&written.closed_ports);
         let mut is_needed = !written.closed_ports.is_empty();
         let records = Vec::from_iter(self.records.lock().values().cloned());
         for record in records.iter().map(|record| record.lock()).filter(|record| !record.rules.is_empty()) {
