@@ -70,9 +70,7 @@ impl Ledger {
     pub fn exchange(&self, messages: &[Message], calls: &mut [Call], patience: Duration) -> Result<()> {
         calls::exchange(calls, patience)?;
         let answered = messages.iter().zip(calls).filter(|(_, call)| call.outcome == Outcome::Answered);
-        self.arrivals
-            .lock()
-            .extend(answered.map(|(message, _)| Arrival { number: message.number, source: None }));
+        self.arrivals.lock().extend(answered.map(|(message, _)| Arrival::now(message.number, None)));
         Ok(())
     }
 

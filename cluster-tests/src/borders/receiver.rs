@@ -13,6 +13,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use chrono::{DateTime, Utc};
 use mio::{
     Events, Interest, Poll, Token, Waker,
     net::{TcpListener, TcpStream, UdpSocket},
@@ -33,6 +34,13 @@ pub struct Arrival {
     pub number: usize,
     /// It is unknown if only the answer was seen.
     pub source: Option<IpAddr>,
+    pub at: DateTime<Utc>,
+}
+
+impl Arrival {
+    pub fn now(number: usize, source: Option<IpAddr>) -> Self {
+        Self { number, source, at: Utc::now() }
+    }
 }
 
 pub type Arrivals = Arc<Mutex<Vec<Arrival>>>;
@@ -161,6 +169,6 @@ impl Server {
 
     fn record(&self, message: &[u8], peer: IpAddr) {
         let source = Some(peer.to_canonical());
-        self.arrivals.lock().extend(calls::number(message).map(|number| Arrival { number, source }));
+        self.arrivals.lock().extend(calls::number(message).map(|number| Arrival::now(number, source)));
     }
 }

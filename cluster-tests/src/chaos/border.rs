@@ -75,7 +75,7 @@ impl Border {
         let keep_calling = move || {
             while stopped.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
                 if call(&closed, &Protocol::BOTH, PERIOD).is_ok_and(|all| all.contains(&Outcome::Answered)) {
-                    answered.lock().push(Arrival { number: CLOSED.into(), source: None });
+                    answered.lock().push(Arrival::now(CLOSED.into(), None));
                 }
             }
         };
@@ -86,7 +86,7 @@ impl Border {
     pub fn creation(&self) -> Change {
         let forbidden = SocketAddr::new(self.server, FORBIDDEN);
         let line = format!(
-            "service create -q --name {SERVICE} --replicas {REPLICAS} -e REVISION=0 \
+            "service create -q --name {SERVICE} --replicas {REPLICAS} -e REVISION=0 -e CALL_PAUSE_MS=10 \
              -e CALL_AT_START={forbidden}={FORBIDDEN},{forbidden}/udp={FORBIDDEN} \
              --allow-to any:{ALLOWED} --allow-to any:{ALLOWED}/udp \
              --publish published={OPEN},target=80,from=10.0.0.0/8,from=fd77::/16 \
@@ -102,12 +102,16 @@ impl Border {
         let arrivals = std::mem::take(&mut *self.arrivals.lock());
         let is_forbidden =
             |arrival: &&Arrival| [FORBIDDEN, CLOSED].map(usize::from).contains(&arrival.number);
-        let first = arrivals.iter().find(is_forbidden);
-        first.map_or(Ok(()), |Arrival { number, source }| {
-            anyhow::bail!(
-                "violated: no forbidden packet passes at any moment\n  one to port {number}, from {source:?}"
-            )
-        })
+        let forbidden = Vec::from_iter(arrivals.iter().filter(is_forbidden));
+        let (Some(first), Some(last)) = (forbidden.first(), forbidden.last()) else { return Ok(()) };
+        anyhow::bail!(
+            "violated: no forbidden packet passes at any moment\n  {} from {} to {}, the first to port {}, from {:?}",
+            forbidden.len(),
+            first.at,
+            last.at,
+            first.number,
+            first.source
+        )
     }
 
     /// For a swarm that has converged.
