@@ -134,9 +134,10 @@ test-clients: deps ## let docker-py, bollard, Traefik, compose, buildx, Ansible 
 	PATH=$(BUILDX)/bin:$$PATH cargo test --workspace --test docker -- --ignored buildx::$$(command -v buildkitd >/dev/null || echo running)
 
 # Each simulation runs a whole cluster in one process, on a simulated network, disk and clock. The same seed gives the same run.
-sim: deps ## simulate clusters with faults: SEEDS=n runs n seeds (100), SEED=k runs one and prints its trace; OPTIMISED=1 for thousands
+sim: deps ## simulate clusters with faults: SEEDS=n runs n seeds (100), SEED=k runs one and prints its trace, NODES=n counts the work among n nodes; OPTIMISED=1 for thousands
 	cargo build --workspace $(if $(OPTIMISED),--release) --bin rn-sim
-	$(if $(OPTIMISED),$(RELEASE),$(BIN))/rn-sim $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),100) --first $(or $(FIRST),0))
+	$(if $(OPTIMISED),$(RELEASE),$(BIN))/rn-sim \
+		$(if $(NODES),--quiet --nodes $(NODES),$(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),100) --first $(or $(FIRST),0)))
 
 # A seed determines the steps, not their timing. The logs of a failed seed are kept in the target directory, below `chaos`.
 chaos: deps ## run real daemons under random commands and faults: SEEDS=n runs n seeds (10), SEED=k runs one and prints its steps; KEEP=1 halts at a failure; SITE=name instead of the seed's

@@ -23,13 +23,13 @@ commit=$(git rev-parse --short=8 HEAD)
 results=$target/release-check
 mkdir -p "$results"
 # These would narrow a check down.
-unset MAKEFLAGS ONLY TESTS THEME COMMIT SITE SEED FIRST RN_TEST_SITE
+unset MAKEFLAGS ONLY TESTS THEME COMMIT SITE SEED FIRST NODES RN_TEST_SITE
 export OPTIMISED=1
 
 parts() { # of a check
     case $1 in
         test-upgrade) cut -d' ' -f1 cluster-tests/data/releases ;;
-        sim) seq 0 100 1900 ;;
+        sim) echo nodes && seq 0 100 1900 ;;
         chaos) seq 0 199 ;;
         takeovers) seq 0 10 50 ;;
         builds) seq 0 100 400 ;;
@@ -48,6 +48,7 @@ run() { # a check's part
     case $1/$2 in
         test/*) RN_REQUIRE=1 make test ;;
         test-upgrade/*) make test-upgrade COMMIT="$2" ;;
+        sim/nodes) make sim NODES=200 ;;
         sim/*) make sim FIRST="$2" SEEDS=100 ;;
         chaos/*) RN_PROGRAMS=$target/packages/build/release "$target/debug/rn-chaos" --seed "$2" ;;
         takeovers/*) make takeovers FIRST="$2" SEEDS=10 ;;
