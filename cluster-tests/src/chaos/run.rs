@@ -85,6 +85,8 @@ impl<'a> Run<'a> {
             let verdict = Step::Judge(self.roster.clone());
             self.step(&verdict).context("after the restore")?;
             self.note(&verdict, "after the restore");
+            // Now the evidence of a failure still has the restricted tasks and their rules.
+            self.border.iter().try_for_each(Border::nothing_forbidden_has_arrived)?;
         }
         self.border.iter().try_for_each(|border| border.remove_service(&self.world))?;
         let outlasted = judges::doctor_finds_nothing(&self.world, &self.roster)?;
