@@ -13,7 +13,11 @@ fn text(output: &Output) -> String {
 
 /// The report on these seeds, which must all pass.
 fn passed(first: u64, count: u64) -> String {
-    let output = rn_sim(&["--first", &first.to_string(), "--seeds", &count.to_string()]);
+    report_of_success(&["--first", &first.to_string(), "--seeds", &count.to_string()])
+}
+
+fn report_of_success(args: &[&str]) -> String {
+    let output = rn_sim(args);
     let report = text(&output);
     println!("{report}");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -75,12 +79,15 @@ fn ten_seeds_keep_the_rules() {
     assert!(unseen.is_empty(), "no seed had {unseen:?}");
 }
 
-/// 200 nodes take too long in a build that is not optimised, so the checks of a release run them.
 #[test]
 fn change_costs_a_node_no_more_at_50_nodes() {
-    let output = rn_sim(&["--quiet", "--nodes", "50"]);
-    println!("{}", text(&output));
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    report_of_success(&["--quiet", "--nodes", "50"]);
+}
+
+/// Faults among 200 nodes take too long in a build that is not optimised, so the checks of a release run those.
+#[test]
+fn change_costs_a_node_no_more_at_200_nodes() {
+    report_of_success(&["--quiet", "--nodes", "200", "--seconds", "0"]);
 }
 
 #[test]
