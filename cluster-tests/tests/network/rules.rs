@@ -1,10 +1,12 @@
 //! What rn says about the rules of a border, and their limits. `borders` judges the packets.
 
 use std::{
+    fs::{self, File},
     io::ErrorKind,
-    net::{SocketAddr, UdpSocket},
+    net::{SocketAddr, TcpListener, TcpStream, UdpSocket},
     sync::atomic::{AtomicBool, Ordering},
     thread,
+    time::Duration,
 };
 
 use anyhow::{Context, Result, ensure};
@@ -18,6 +20,8 @@ use cluster_tests::{
     wait,
 };
 use nix::{
+    mount::{MntFlags, umount2},
+    sched::{CloneFlags, setns},
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
@@ -193,11 +197,13 @@ fn rules_that_cannot_hold_are_refused_by_name() -> Result<()> {
     Ok(())
 }
 
-/// A socket of a container that may reach the UDP port 515 outside, but not 514. It outlives the container's own processes, as a task
-/// does that a node has lost track of.
+/// A process in a container that may reach the UDP port 515 outside, but not port 514. It outlives the container's own processes, as a
+/// task does that a node has lost track of.
 struct Sender {
+    netns: File,
     socket: UdpSocket,
     forbidden: UdpSocket,
+    forbidden_tcp: TcpListener,
     allowed: UdpSocket,
 }
 
@@ -205,8 +211,18 @@ impl Sender {
     fn open(scene: &Scene, container: &str) -> Result<Self> {
         let bind = |port| scene.cluster.client.enter(|| UdpSocket::bind((outside::address(10, true), port)));
         let pid = scene.rnctl(&format!("inspect -f {{{{.State.Pid}}}} {container}"))?;
-        let socket = lan::enter(format!("/proc/{pid}/ns/net").as_ref(), || UdpSocket::bind("0.0.0.0:0"))??;
-        let sender = Self { socket, forbidden: bind(514)??, allowed: bind(515)?? };
+        let netns = format!("/proc/{pid}/ns/net");
+        let sender = Self {
+            socket: lan::enter(netns.as_ref(), || UdpSocket::bind("0.0.0.0:0"))??,
+            netns: File::open(netns)?,
+            forbidden: bind(514)??,
+            forbidden_tcp: scene
+                .cluster
+                .client
+                .enter(|| TcpListener::bind((outside::address(10, true), 514)))??,
+            allowed: bind(515)??,
+        };
+        sender.forbidden_tcp.set_nonblocking(true)?;
         sender.forbidden.set_nonblocking(true)?;
         sender.allowed.set_nonblocking(true)?;
         sender.wait_until_open()?;
@@ -222,21 +238,25 @@ impl Sender {
         })
     }
 
-    /// Sends to the forbidden port without a pause.
+    /// Calls the forbidden port without a pause. TCP may take another path than UDP.
     fn leaks_nothing_during(&self, what: &str, work: impl FnOnce() -> Result<()>) -> Result<()> {
         let forbidden = self.forbidden.local_addr()?;
         let is_over = AtomicBool::new(false);
         thread::scope(|scope| {
-            scope.spawn(|| {
+            let caller = scope.spawn(|| {
+                setns(&self.netns, CloneFlags::CLONE_NEWNET)?;
                 while !is_over.load(Ordering::Relaxed) {
-                    // It fails once the interface is gone.
+                    // They are refused, or fail once the interface is gone.
                     let _ = self.socket.send_to(b"line", forbidden);
+                    let _ = TcpStream::connect_timeout(&forbidden, Duration::from_millis(1));
                 }
+                anyhow::Ok(())
             });
             let outcome = work();
             is_over.store(true, Ordering::Relaxed);
-            outcome
+            outcome.and(caller.join().unwrap())
         })?;
+        ensure!(self.forbidden_tcp.accept().is_err(), "a forbidden connection has arrived during {what}");
         ensure!(self.forbidden.recv(&mut [0; 8]).is_err(), "a forbidden datagram has arrived during {what}");
         Ok(())
     }
@@ -256,22 +276,19 @@ fn sends_nothing_during(scene: &Scene, container: &str, command: &str) -> Result
 }
 
 #[test]
-fn closed_port_opens_only_with_its_destinations() -> Result<()> {
+fn destinations_hold_for_a_task_whose_namespace_has_lost_its_file() -> Result<()> {
     let mut scene = Scene::new(1)?;
     scene.create("web --allow-to any:515/udp")?;
     let sender = Sender::open(&scene, &scene.cluster.container(scene.cluster.manager(), "web")?)?;
+    let task = scene.rnctl("service ps -q --no-trunc web")?;
     let host = &mut scene.cluster.hosts[0];
     host.stop(Signal::SIGKILL)?;
-    // This is what a daemon leaves that has given up a task, and is killed before it deletes the task's interfaces.
-    let egress = host.exec_root().join("egress");
-    let files = format!("cd {} && grep -oh '\"port\":\"[^\"]*' *.json", egress.display());
-    host.ns.shell(&format!("{files} | cut -d'\"' -f4 >closed-ports && rm *.json *.answers"))?;
+    let file = host.exec_root().join("netns").join(task);
+    umount2(&file, MntFlags::MNT_DETACH)?;
+    fs::remove_file(&file)?;
     sender.leaks_nothing_during("the daemon's start", || {
         host.start()?;
-        wait::until("the port has rules", wait::LONG, || {
-            ensure!(!egress.join("closed-ports").exists(), "it is closed");
-            Ok(())
-        })?;
+        wait::until("the file is back", wait::LONG, || Ok(fs::metadata(&file)?))?;
         sender.wait_until_open()
     })
 }
@@ -282,8 +299,9 @@ fn destinations_hold_until_the_interface_is_gone() -> Result<()> {
     let host = scene.cluster.manager();
     let rule = "--allow-to any:515/udp";
     scene.rnctl("network create local")?;
-    for name in ["removed", "left"] {
-        scene.create(&format!("{name} {rule}"))?;
+    // A published port puts a task on the mesh's fast path.
+    for (name, port) in [("removed", 8081), ("left", 8082)] {
+        scene.create(&format!("{name} --publish {port}:80 {rule}"))?;
     }
     for name in ["stopped", "disconnected"] {
         scene.rnctl(&format!("run -d --name {name} --network local {rule} {IMAGE} rn-testd"))?;
@@ -291,7 +309,7 @@ fn destinations_hold_until_the_interface_is_gone() -> Result<()> {
 
     sends_nothing_during(&scene, "stopped", "stop stopped")?;
     sends_nothing_during(&scene, "disconnected", "network disconnect local disconnected")?;
-    // Their ports have the same names as before, and are open again.
+    // Their ports have the same names as before.
     scene.rnctl("start stopped")?;
     scene.rnctl("network connect local disconnected")?;
     for name in ["stopped", "disconnected"] {

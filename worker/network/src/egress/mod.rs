@@ -49,6 +49,13 @@ struct Record {
     is_inherited: bool,
 }
 
+impl Record {
+    /// Whether its sandbox may yet be asked for.
+    const fn may_be_named(&self, knows_all: bool) -> bool {
+        self.is_inherited && !knows_all
+    }
+}
+
 type SharedRecord = Arc<Mutex<Record>>;
 
 #[derive(Debug, Default)]
@@ -56,8 +63,6 @@ struct Written {
     /// None if it is not known what the kernel has. Empty if it has no such table.
     tables: Option<Vec<Table>>,
     nodes: BTreeSet<IpAddr>,
-    /// Ports that have had rules and are to be deleted. Their containers may still run, while their addresses go to others.
-    closed_ports: BTreeSet<String>,
 }
 
 /// Shared by the reconciler and the resolver. Whoever needs several locks takes them in the order of these fields.
@@ -74,18 +79,17 @@ impl Egress {
     pub(crate) fn open(kernel: Arc<dyn Kernel>, names: Names, netns_dir: &Path) -> Self {
         let store = Store { dir: netns_dir.with_file_name("egress") };
         let (stored, mut records) = (store.load(), BTreeMap::new());
-        let mut closed_ports = store.load_closed_ports();
-        let tables = (stored.is_empty() && closed_ports.is_empty()).then(Vec::new);
+        let tables = stored.is_empty().then(Vec::new);
         for (workload, (rules, answers)) in stored {
-            if kernel::netns::exists(&netns_dir.join(workload.as_str())) {
+            // A container may have outlived the file of its namespace.
+            if kernel::netns::exists(&netns_dir.join(workload.as_str())) || may_have_port(&*kernel, &rules) {
                 let record = Record { rules, answers, is_inherited: true, ..Record::default() };
                 records.insert(workload, Arc::new(Mutex::new(record)));
             } else {
-                closed_ports.extend(rules.ports());
                 store.remove(&workload);
             }
         }
-        let written = Mutex::new(Written { tables, nodes: BTreeSet::new(), closed_ports });
+        let written = Mutex::new(Written { tables, nodes: BTreeSet::new() });
         Self { written, records: Mutex::new(records), kernel, names, store }
     }
 
@@ -105,9 +109,9 @@ impl Egress {
         knows_all: bool,
     ) -> Result<(), KernelError> {
         let mut written = self.written.lock();
-        let mut is_outdated = self.forget_gone(&mut written, desired, knows_all) || written.tables.is_none();
+        self.delete_lost_ports(desired, knows_all)?;
+        let mut is_outdated = self.forget_gone(desired, knows_all) || written.tables.is_none();
         let (mut holders, mut resourced) = (BTreeMap::new(), BTreeSet::new());
-        let mut attached = BTreeSet::new();
         let mut holder = |addr: IpAddr| {
             *holders.entry(addr).or_insert_with(|| rules::holder(addr, swarm?, desired.mesh.as_ref()?))
         };
@@ -118,13 +122,6 @@ impl Egress {
             record.is_inherited = false;
             let Some(policy) = local.policies.get(id) else { continue };
             let rules = record.rules.following(policy, attachments(sandbox), &mut holder);
-            if rules != record.rules || !written.closed_ports.is_empty() {
-                let ports = BTreeSet::from_iter(attachments(sandbox).map(|attachment| attachment.port));
-                let lost = &record.rules.ports() - &ports;
-                let closed = &written.closed_ports | &lost;
-                is_outdated |= self.set_closed_ports(&mut written, closed);
-                attached.extend(ports);
-            }
             record.policy = Some(Arc::clone(policy));
             if rules != record.rules {
                 // A new container has no connections, and looking for them takes milliseconds.
@@ -144,54 +141,37 @@ impl Egress {
             written.nodes = nodes;
         }
         let outcome = if is_outdated { self.write(&mut written) } else { Ok(()) };
-        let outcome = outcome.and_then(|()| self.reopen(&mut written, &attached));
         drop(written);
         self.forget_connections(resourced);
         outcome
     }
 
-    /// Opens closed ports that a container has again. The two tables are not written at once, so its rules must be there already.
-    fn reopen(&self, written: &mut Written, ports: &BTreeSet<String>) -> Result<(), KernelError> {
-        let closed = &written.closed_ports - ports;
-        if self.set_closed_ports(written, closed) { self.write(written) } else { Ok(()) }
-    }
-
-    /// Takes the closed ports that no longer exist out of the tables.
-    pub(crate) fn forget_deleted_ports(&self) -> Result<(), KernelError> {
-        let mut written = self.written.lock();
-        if written.closed_ports.is_empty() {
-            return Ok(());
+    /// A container may still run when it loses a port, so the port has to go before its rules. No rule could close it instead: the
+    /// `inet` table only knows its address, which goes to others, and the mesh's fast path leads past the `bridge` table.
+    fn delete_lost_ports(&self, desired: &NodeDesired, knows_all: bool) -> Result<(), KernelError> {
+        let mut lost = Vec::new();
+        for (id, record) in &*self.records.lock() {
+            let record = record.lock();
+            let sandbox = desired.sandboxes.get(id);
+            if record.rules.is_empty() || sandbox.is_none() && record.may_be_named(knows_all) {
+                continue;
+            }
+            let kept = sandbox.into_iter().flat_map(attachments).map(|attachment| attachment.port);
+            lost.extend(&record.rules.ports() - &kept.collect());
         }
-        let mut closed = written.closed_ports.clone();
-        let seen = self.kernel.observe(&Scope::links(closed.iter().cloned()))?;
-        closed.retain(|port| seen.link(&Ns::Host, port).is_some());
-        if self.set_closed_ports(&mut written, closed) { self.write(&mut written) } else { Ok(()) }
-    }
-
-    /// Returns whether they have changed.
-    fn set_closed_ports(&self, written: &mut Written, ports: BTreeSet<String>) -> bool {
-        if ports == written.closed_ports {
-            return false;
-        }
-        if let Err(error) = self.store.save_closed_ports(&ports) {
-            tracing::warn!(%error, "cannot store the ports of removed containers; a restart opens them until they are deleted");
-        }
-        written.closed_ports = ports;
-        true
+        lost.into_iter().try_for_each(|link| self.kernel.execute(&Step::DeleteLink { ns: Ns::Host, link }))
     }
 
     /// Returns whether any of them had rules.
-    fn forget_gone(&self, written: &mut Written, desired: &NodeDesired, knows_all: bool) -> bool {
+    fn forget_gone(&self, desired: &NodeDesired, knows_all: bool) -> bool {
         let mut records = self.records.lock();
         let is_gone = |id: &WorkloadId, record: &mut SharedRecord| {
-            !desired.sandboxes.contains_key(id) && (knows_all || !record.lock().is_inherited)
+            !desired.sandboxes.contains_key(id) && !record.lock().may_be_named(knows_all)
         };
         let mut had_rules = false;
         for (id, record) in records.extract_if(.., is_gone) {
             // A question that is still on its way must not leave an element for the address's next owner.
-            let rules = std::mem::take(&mut record.lock().rules);
-            if !rules.is_empty() {
-                self.set_closed_ports(written, &written.closed_ports | &rules.ports());
+            if !std::mem::take(&mut record.lock().rules).is_empty() {
                 self.store.remove(&id);
                 had_rules = true;
             }
@@ -222,8 +202,7 @@ impl Egress {
     }
 
     fn write(&self, written: &mut Written) -> Result<(), KernelError> {
-        let mut all = Tables::new(&written.closed_ports);
-        let mut is_needed = !written.closed_ports.is_empty();
+        let (mut all, mut is_needed) = (Tables::new(), false);
         let records = Vec::from_iter(self.records.lock().values().cloned());
         for record in records.iter().map(|record| record.lock()).filter(|record| !record.rules.is_empty()) {
             all.add(&record.rules, &record.answers);
@@ -275,6 +254,12 @@ impl Egress {
             tracing::debug!(%error, "cannot delete old conntrack entries; they stay until they time out");
         }
     }
+}
+
+fn may_have_port(kernel: &dyn Kernel, rules: &EgressRules) -> bool {
+    let ports = rules.ports();
+    let Ok(seen) = kernel.observe(&Scope::links(ports.clone())) else { return true };
+    ports.iter().any(|port| seen.link(&Ns::Host, port).is_some())
 }
 
 /// The look-ups of one container.

@@ -2,7 +2,7 @@
 //! know the swarm for a long time, and programs do not ask again. Containers do not survive a reboot, so nothing is synced.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fs::{self, OpenOptions},
     io::{self, Write},
     net::IpAddr,
@@ -16,8 +16,6 @@ use super::{Answers, EgressRules};
 const RULES: &str = "json";
 /// A line for each answer, with an address and a name.
 const ANSWERS: &str = "answers";
-/// One file for all containers, with a line for each port.
-const CLOSED_PORTS: &str = "closed-ports";
 
 #[derive(Debug)]
 pub(super) struct Store {
@@ -74,23 +72,6 @@ impl Store {
         let _ = [RULES, ANSWERS].map(|kind| fs::remove_file(self.path(workload, kind)));
         let _ = fs::remove_dir(&self.dir);
     }
-
-    pub fn load_closed_ports(&self) -> BTreeSet<String> {
-        let text = fs::read_to_string(self.dir.join(CLOSED_PORTS)).unwrap_or_default();
-        text.lines().map(str::to_owned).collect()
-    }
-
-    pub fn save_closed_ports(&self, ports: &BTreeSet<String>) -> io::Result<()> {
-        let path = self.dir.join(CLOSED_PORTS);
-        if ports.is_empty() {
-            let _ = fs::remove_file(path);
-            let _ = fs::remove_dir(&self.dir);
-            return Ok(());
-        }
-        durable::create_private_dir(&self.dir)?;
-        let lines: String = ports.iter().flat_map(|port| [port, "\n"]).collect();
-        durable::save_unsynced(&path, lines.as_bytes(), durable::PRIVATE)
-    }
 }
 
 #[cfg(test)]
@@ -103,20 +84,6 @@ mod tests {
     /// Running containers depend on this form, so it never changes.
     const FROZEN: &str = r#"{"attachments":[{"bridge":"rn0","port":"rnb1","addr":"172.17.0.2","neighbours":["172.17.0.0/16"]}],
         "destinations":"*.example.com:443,10.0.0.0/8","exits":{"192.0.2.80":{"Node":{"mark":7}},"2001:db8::80":"Here"}}"#;
-
-    #[test]
-    fn closed_ports_are_read_back_and_leave_no_file() {
-        let dir = tempfile::tempdir().unwrap();
-        let store = Store { dir: dir.path().join("egress") };
-        let ports = BTreeSet::from(["rnb1".to_owned(), "rng2".to_owned()]);
-        store.save_closed_ports(&ports).unwrap();
-        assert_eq!(fs::read_to_string(store.dir.join("closed-ports")).unwrap(), "rnb1\nrng2\n");
-        assert_eq!(store.load_closed_ports(), ports);
-        assert!(store.load().is_empty());
-
-        store.save_closed_ports(&BTreeSet::new()).unwrap();
-        assert!(!store.dir.exists());
-    }
 
     #[test]
     fn frozen_files_are_read_without_a_line_that_was_cut_off() {

@@ -42,7 +42,6 @@ pub(crate) struct Tables {
     inet: Elements,
     bridge: Elements,
     has_exits: bool,
-    closed_ports: BTreeSet<String>,
 }
 
 fn put(elements: &mut Elements, set: &str, of: IpAddr, element: Element) {
@@ -62,18 +61,9 @@ pub(crate) fn answered(rules: &EgressRules, ports: &BTreeSet<Ports>, addr: IpAdd
 }
 
 impl Tables {
-    /// The closed ports send nothing, even if a container is added with them.
-    pub fn new(closed_ports: &BTreeSet<String>) -> Self {
-        let mut tables = Self {
-            allowed: Classifier::new(ALLOWED),
-            neighbours: Classifier::new(NEIGHBOUR),
-            inet: Elements::new(),
-            bridge: Elements::new(),
-            has_exits: false,
-            closed_ports: closed_ports.clone(),
-        };
-        closed_ports.iter().for_each(|port| tables.filter(port));
-        tables
+    pub fn new() -> Self {
+        let (allowed, neighbours) = (Classifier::new(ALLOWED), Classifier::new(NEIGHBOUR));
+        Self { allowed, neighbours, inet: Elements::new(), bridge: Elements::new(), has_exits: false }
     }
 
     /// Adds a container.
@@ -96,22 +86,10 @@ impl Tables {
         }
     }
 
-    /// Lets a port send only from the addresses that `own` has for it.
-    fn filter(&mut self, port: &str) {
-        let element = Element::key([Part::IfName(port.to_owned())]);
-        self.bridge.entry("ports".to_owned()).or_default().insert(element);
-    }
-
     fn attach(&mut self, Attachment { port, addr, neighbours, .. }: &Attachment) {
-        self.filter(port);
-        if !self.closed_ports.contains(port) {
-            put(
-                &mut self.bridge,
-                "own",
-                *addr,
-                Element::key([Part::IfName(port.clone()), Part::from(*addr)]),
-            );
-        }
+        let port = || Part::IfName(port.clone());
+        self.bridge.entry("ports".to_owned()).or_default().insert(Element::key([port()]));
+        put(&mut self.bridge, "own", *addr, Element::key([port(), Part::from(*addr)]));
         for subnet in neighbours {
             let entry = Entry { own: Some(*addr), peer: *subnet, ports: Ports::All };
             self.neighbours.add(entry, &mut self.inet);

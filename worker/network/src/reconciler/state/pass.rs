@@ -65,9 +65,6 @@ impl State {
         let confined = self.egress.follow(states, &self.local, swarm, desired.settled && !self.undecided);
         self.note(UnitKey::Egress, confined.map_err(UnitError::from));
         self.apply(&desired, depth, may_remove);
-        if let Err(error) = self.egress.forget_deleted_ports() {
-            self.note(UnitKey::Egress, Err(error.into()));
-        }
         self.update_socket_maps(&desired, depth, may_remove);
         self.collector.after_pass(&desired, &self.local, may_remove);
         let have_changed = self.last.as_ref().is_none_or(|(last, _)| last.sandboxes != desired.sandboxes);
