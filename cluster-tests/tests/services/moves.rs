@@ -180,6 +180,19 @@ fn tasks_stay_with_their_data_or_say_that_they_have_not() -> Result<()> {
 }
 
 #[test]
+fn task_does_not_follow_a_volume_that_was_just_removed() -> Result<()> {
+    let cluster = Cluster::with_image(2)?;
+    // From the second service on, host2 has fewer tasks.
+    for (name, removal) in [("one", "rm one"), ("two", "rm two"), ("three", "prune --all --force")] {
+        cluster.hosts.iter().try_for_each(|host| host.rnctl(&["volume", "create", name]).map(drop))?;
+        cluster.host("host2")?.rnctl(&words(&format!("volume {removal}")))?;
+        serve(&cluster, &format!("--name {name} --follow-volumes --mount src={name},dst=/data"))?;
+        ensure!(nodes(&cluster, name)? == ["host1"], "after volume {removal}");
+    }
+    Ok(())
+}
+
+#[test]
 fn failing_update_is_no_success_of_a_wait_or_a_drain() -> Result<()> {
     let cluster = Cluster::with_image(2)?;
     let manager = cluster.manager();

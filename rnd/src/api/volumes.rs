@@ -19,14 +19,22 @@ use crate::swarm::Swarm;
 /// Local volumes work without the managers, so a leader that does not answer is not waited for any longer.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A service that is created next has to find the volume, or its task would start on another node with an empty one.
-async fn await_report(swarm: &Swarm, volume: Volume) {
-    let names = LocalVolumes::of(vec![volume]).names();
+/// A service that is created next is placed by the leader's lists. With an outdated one, its task could start with an empty volume.
+async fn await_report(swarm: &Swarm, is_current: impl Fn(&LocalVolumes) -> bool) {
     let links = swarm.with_member(|member| member.links.clone());
     if let Some(mut links) = links.filter(|links| links.status.borrow().manager.is_some()) {
-        let reported = links.reported_volumes.wait_for(|known| names.iter().all(|name| known.contains(name)));
-        let _ = tokio::time::timeout(REPORT_TIMEOUT, reported).await;
+        let _ = tokio::time::timeout(REPORT_TIMEOUT, links.reported_volumes.wait_for(is_current)).await;
     }
+}
+
+async fn await_listed(swarm: &Swarm, volume: Volume) {
+    let names = LocalVolumes::of(vec![volume]).names();
+    await_report(swarm, |listed| names.iter().all(|name| listed.contains(name))).await;
+}
+
+/// Without this, a volume that is created again would count as listed while the report of its removal is still on its way.
+async fn await_unlisted(swarm: &Swarm, names: &[String]) {
+    await_report(swarm, |listed| !names.iter().any(|name| listed.contains(name))).await;
 }
 
 /// `GET /volumes`.
@@ -50,7 +58,7 @@ pub async fn create(
     Json(wanted): Json<VolumeCreate>,
 ) -> Answer {
     let created = engine.volumes().create(wanted.wanted()?).await?;
-    await_report(&swarm, created.clone()).await;
+    await_listed(&swarm, created.clone()).await;
     json_with(StatusCode::CREATED, &volume::volume(&created))
 }
 
@@ -60,17 +68,29 @@ pub async fn inspect(State(engine): State<Engine>, Key(name): Key) -> Answer {
 }
 
 /// `DELETE /volumes/{name}`. With `force`, a missing volume is no error.
-pub async fn remove(State(engine): State<Engine>, Key(name): Key, query: Params) -> Answer {
+pub async fn remove(
+    State(engine): State<Engine>,
+    State(swarm): State<Swarm>,
+    Key(name): Key,
+    query: Params,
+) -> Answer {
     engine.volumes().remove(&name, query.flag("force")).await?;
+    await_unlisted(&swarm, &[name]).await;
     done()
 }
 
 /// `POST /volumes/prune`: removes volumes that no container uses. Without `all`, only anonymous ones.
-pub async fn prune(State(engine): State<Engine>, Version(version): Version, query: Params) -> Answer {
+pub async fn prune(
+    State(engine): State<Engine>,
+    State(swarm): State<Swarm>,
+    Version(version): Version,
+    query: Params,
+) -> Answer {
     let filters = query.filters(&volume::PRUNE_FILTERS)?;
     let all = volume::prunes_all(&filters, version)?;
     let selected = |volume: &Volume| (all || volume.is_anonymous()) && filters.prunes(&volume.labels);
     let (removed, reclaimed) = engine.volumes().prune(selected).await?;
+    await_unlisted(&swarm, &removed).await;
     json(&json!({"VolumesDeleted": removed, "SpaceReclaimed": reclaimed}))
 }
 
@@ -87,6 +107,6 @@ pub async fn import(
     body: Body,
 ) -> Answer {
     with_archive(body, |tar| engine.volumes().import(&name, tar)).await?;
-    await_report(&swarm, engine.volumes().get(&name).await?).await;
+    await_listed(&swarm, engine.volumes().get(&name).await?).await;
     done()
 }
