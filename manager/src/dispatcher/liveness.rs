@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use concurrency::Pacer;
-use proto::model::{Level, Node, NodeId, NodeState, NodeStatus, Task, TaskState, TaskStatus, Timestamp};
+use proto::model::{Node, NodeId, NodeState, NodeStatus, Task, TaskState, TaskStatus, Timestamp};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -155,17 +155,10 @@ impl Nodes {
             Some(own.chain(blocked.get(id)).cloned().chain(cloned).collect())
         };
         let mut commands = faults::plan(&state, said, Timestamp::now());
-        let changed = |node: &Node| {
-            let volumes = sessions
-                .progress_of(&node.id)?
-                .volumes
-                .clone()
-                .filter(|said| node.volumes.as_ref() != Some(said))?;
+        commands.extend(state.nodes.values().filter_map(|node| {
+            let volumes = sessions.unstored_volumes(&state, &node.id)?.clone();
             Some(Command::ReportVolumes { id: node.id.clone(), volumes })
-        };
-        if state.level() >= Level::HANDOVER {
-            commands.extend(state.nodes.values().filter_map(|node| changed(node)));
-        }
+        }));
         commands
     }
 

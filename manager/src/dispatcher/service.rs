@@ -84,6 +84,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let state = term.store.read();
         let (now, grace) = (Instant::now(), grace(&state, GRACE_PERIODS));
         let (node, request) = (caller.node()?, request.into_inner());
+        let volumes_pending;
         {
             let mut sessions = term.sessions();
             sessions.hear(node, now, grace);
@@ -106,6 +107,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
                     (progress.volumes, news) = (Some(volumes.into()), true);
                 }
             });
+            volumes_pending = sessions.unstored_volumes(&state, node).is_some();
             if news {
                 term.deadlines.notify_one();
             }
@@ -122,7 +124,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         // A jitter of 10 %, so that the nodes of a large cluster do not send in step.
         let period = heartbeat(&state).0;
         let jitter = rand::rng().random_range(0..=period / 5);
-        Ok(Response::new(pb::HeartbeatReply { period: period - period / 10 + jitter }))
+        Ok(Response::new(pb::HeartbeatReply { period: period - period / 10 + jitter, volumes_pending }))
     }
 
     async fn describe(

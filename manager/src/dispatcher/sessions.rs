@@ -7,7 +7,7 @@ use std::{
 
 use proto::{
     error::ApiError,
-    model::{LocalVolumes, NodeId, Revision, SessionId},
+    model::{Level, LocalVolumes, NodeId, Revision, SessionId},
 };
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
@@ -21,6 +21,7 @@ use super::{
     leader_pause::{self, PauseCheck, PauseDetector, ResetReasons},
     overload::Overload,
 };
+use crate::store::state::State;
 
 /// While many nodes are busy, a silent one gets so many grace periods more, at most.
 const OVERLOAD_GRACE_PERIODS: u32 = 8;
@@ -242,6 +243,13 @@ impl Sessions {
         if let Some(current) = self.sessions.get_mut(node).filter(|s| s.id.as_str() == session) {
             note(&mut current.progress);
         }
+    }
+
+    /// The list of volumes that a node has reported, until the state has it.
+    pub fn unstored_volumes(&self, state: &State, node: &NodeId) -> Option<&LocalVolumes> {
+        let reported = self.progress_of(node)?.volumes.as_ref()?;
+        let is_stored = state.nodes.get(node)?.volumes.as_ref() == Some(reported);
+        (!is_stored && state.level() >= Level::HANDOVER).then_some(reported)
     }
 
     /// A node's progress; none without a session.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use manager::bootstrap::InitOptions;
 use proto::{
     error::Kind,
-    model::{ClusterSpec, ContainerId, Millis, NetworkSpec},
+    model::{ClusterSpec, ContainerId, LocalVolumes, Millis, NetworkSpec},
     pb::{self, control_client::ControlClient, logs_client::LogsClient},
 };
 
@@ -157,6 +157,25 @@ async fn a_silent_node_is_down_and_comes_back() {
     let again = shared.current().with_roots(shared.current().root_pem()).unwrap();
     let _worker = Worker::register(host.addr(), again, "w1").await;
     assert_eq!(host.node_state(&id).await, pb::NodeState::Ready);
+    host.manager.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn volumes_are_pending_until_the_state_has_them() {
+    let spec = ClusterSpec { dispatcher_heartbeat: Millis::secs(60), ..ClusterSpec::default() };
+    let mut host = Host::init(InitOptions { spec, ..InitOptions::default() }).await;
+    let mut worker = Worker::join(&mut host, "w1").await;
+    for round in 0..20 {
+        let volumes = LocalVolumes::from_iter([format!("data{round}")]);
+        let session_id = worker.session.clone();
+        let beat =
+            pb::HeartbeatRequest { session_id, volumes: Some(volumes.clone().into()), ..Default::default() };
+        let mut reply = worker.dispatcher.heartbeat(beat).await.unwrap().into_inner();
+        while reply.volumes_pending {
+            reply = worker.beat().await.unwrap();
+        }
+        assert_eq!(host.manager.store().read().nodes.get(&worker.id).unwrap().volumes, Some(volumes));
+    }
     host.manager.shutdown().await;
 }
 

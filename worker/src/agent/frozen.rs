@@ -57,6 +57,14 @@ fn heartbeat_of_a_starting_daemon_keeps_its_form() {
 }
 
 #[test]
+fn reply_about_pending_volumes_keeps_its_form() {
+    assert_eq!(
+        pb::HeartbeatReply { volumes_pending: true, ..Default::default() }.encode_to_vec(),
+        b"\x10\x01"
+    );
+}
+
+#[test]
 fn changed_description_keeps_its_form() {
     let request = pb::DescribeRequest { session_id: "s".into(), description: Some(Default::default()) };
     assert_eq!(request.encode_to_vec(), b"\x0a\x01s\x12\x00");

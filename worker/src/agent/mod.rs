@@ -70,7 +70,7 @@ pub struct Links {
     pub assigned: watch::Receiver<Arc<Assigned>>,
     pub description: watch::Sender<NodeDescription>,
     pub outranked_by: watch::Receiver<Option<Generation>>,
-    /// The local volumes that the leader has last acknowledged.
+    /// The local volumes that the leader has last stored.
     pub reported_volumes: watch::Receiver<LocalVolumes>,
     pub gossip: Gossip,
     pub counts: Arc<AgentCounts>,

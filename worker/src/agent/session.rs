@@ -502,7 +502,9 @@ impl Sessions {
                 reply = within(&self.pace, limit, "a heartbeat", client.heartbeat(request)) => reply?.into_inner(),
                 never = repetitions => match never {},
             };
-            self.reported_volumes.send_replace(told.clone().unwrap_or_default());
+            if !reply.volumes_pending {
+                self.reported_volumes.send_replace(told.clone().unwrap_or_default());
+            }
             // Until then the roster may be that of other managers.
             if is_assigned.load(Ordering::Relaxed) {
                 self.gossip.confirm_roster();
@@ -514,7 +516,8 @@ impl Sessions {
             // Report progress early, since somebody may be waiting for this node.
             let news = async {
                 sleep(early_beat(nodes).min(period)).await;
-                if progress.wait_for(|now| now.is_news_after(&reported)).await.is_err() {
+                let is_due = |now: &Progress| reply.volumes_pending || now.is_news_after(&reported);
+                if progress.wait_for(is_due).await.is_err() {
                     pending().await
                 }
             };

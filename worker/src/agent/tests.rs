@@ -92,7 +92,8 @@ impl Dispatcher for FakeManager {
             std::future::pending::<()>().await;
         }
         // With the short period, the agent waits at most a second for an answer, and then begins a new session.
-        Ok(Response::new(pb::HeartbeatReply { period: if beats < 3 { 20 } else { 5000 } }))
+        let period = if beats < 3 { 20 } else { 5000 };
+        Ok(Response::new(pb::HeartbeatReply { period, ..Default::default() }))
     }
 
     async fn describe(
